@@ -9,6 +9,7 @@ GORELEASER    := v2.11.2
 GOVULNCHECK   := v1.11.0
 ACTIONLINT    := v1.7.12
 MOCHI         := v2.7.9
+PAHO_JAVA     := 1.2.5
 PROTOC_GO     := v1.36.12
 PROTOC_GRPC   := v1.6.2
 
@@ -24,7 +25,7 @@ BACKLOG  ?= .
 PKG      ?= $(ALL)
 PLATFORMS ?= linux/arm linux/arm64 darwin/arm64 windows/amd64
 
-.PHONY: all dist goreleaser vulncheck lint-workflows newest-go api api-record upgrade test integration test-long race lint fmt tidy bench fuzz model chaos chaos-pauses chaos-processes hostile backlog fleet fleet-roll shards storm compare regression growth performance-docs mochi cover gen tools kafka valkey-helm platforms cross test-386 types operator
+.PHONY: all dist goreleaser vulncheck lint-workflows newest-go api api-record upgrade test integration test-long race lint fmt tidy bench fuzz model chaos chaos-pauses chaos-processes hostile backlog fleet fleet-roll shards storm compare regression growth performance-docs mochi cover gen tools kafka paho-java valkey-helm platforms cross test-386 types operator
 
 # internal/dev is a module of its own. These targets reach both modules through its workspace.
 test integration test-long race cross lint operator api api-record upgrade bench fuzz chaos-processes shards storm \
@@ -248,6 +249,12 @@ hostile:
 # The jars of Apache Kafka's server, for tests. It needs Maven and Java.
 kafka:
 	mvn -q -f .ci/kafka/pom.xml dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory=$(TOOLS)/kafka
+
+# The jars of Eclipse Paho's two Java clients, for tests.
+paho-java:
+	for client in client.mqttv3 mqttv5.client; do \
+		mvn -q dependency:copy -Dartifact=org.eclipse.paho:org.eclipse.paho.$$client:$(PAHO_JAVA) -DoutputDirectory=$(TOOLS)/paho-java || exit; \
+	done
 
 # Valkey and helm from conda-forge, for tests. Only these two are linked into TOOLS, because Valkey also brings a redis-server.
 valkey-helm:

@@ -30,9 +30,13 @@ const (
 	outageMessages = 120
 	// outagePause is the time between two messages. A full queue still takes a burst.
 	outagePause = 10 * time.Millisecond
+	// outageKeepAlive is in seconds. The scripts have the same, which is mosquitto's minimum.
+	outageKeepAlive = 5
+	outageLength    = 3*outageKeepAlive*time.Second + time.Second
 )
 
-// device is a client with a persistent session, and otherwise with the defaults of its library.
+// device is a client with a persistent session, a short Keep Alive and a will for "wills", and
+// otherwise with the defaults of its library.
 type device interface {
 	require(t *testing.T)
 	// report publishes the numbers below outageMessages to "readings" at QoS 1, and returns those
@@ -40,18 +44,30 @@ type device interface {
 	report(t *testing.T, address string) (sent []string)
 }
 
-// outage is a consumer that takes nothing until the broker has disconnected the device twice.
+// outage is a consumer that takes nothing until outageLength after the first refusal.
 type outage struct {
-	over        chan struct{}
-	end         func()
-	disconnects atomic.Int32
-	handled     sync.Map // by payload
+	over          chan struct{}
+	start, end    func()
+	hasRefused    atomic.Bool
+	interruptions atomic.Int32 // connections that have ended without a DISCONNECT, and wills
+	handled       sync.Map     // by payload
 }
 
 func (o *outage) Disconnected(e shoal.DisconnectedEvent) {
-	if e.ReasonCode.IsError() && o.disconnects.Add(1) == 2 {
-		o.end()
+	if e.ReasonCode.IsError() {
+		o.interruptions.Add(1)
 	}
+}
+
+func (o *outage) MessageDropped(e shoal.DroppedEvent) {
+	if e.Reason == shoal.DropBacklogFull && !o.hasRefused.Swap(true) {
+		o.start()
+	}
+}
+
+func (o *outage) countWill(context.Context, shoal.Message) error {
+	o.interruptions.Add(1)
+	return nil
 }
 
 func (o *outage) handle(ctx context.Context, m shoal.Message) error {
@@ -66,14 +82,16 @@ func (o *outage) handle(ctx context.Context, m shoal.Message) error {
 
 // throughOutage lets a device report during an outage, which ends with the device at the latest.
 // lost has the messages that count as sent and never arrive.
-func throughOutage(t *testing.T, d device, opts ...shoal.Option) (sent, lost []string, disconnects int) {
+func throughOutage(t *testing.T, d device, opts ...shoal.Option) (o *outage, sent, lost []string) {
 	t.Helper()
 	d.require(t)
-	o := &outage{over: make(chan struct{})}
+	o = &outage{over: make(chan struct{})}
 	o.end = sync.OnceFunc(func() { close(o.over) })
+	o.start = func() { time.AfterFunc(outageLength, o.end) }
 	b, err := shoal.New(append(opts, shoal.WithListen("tcp://127.0.0.1:0"), shoal.WithAnonymous(),
 		shoal.WithStorage(disk.Open(filepath.Join(t.TempDir(), "mqtt.db"), disk.WithNoSync())),
 		shoal.WithLimits(shoal.Limits{QueuedMessages: outageQueue}), shoal.WithHook(o),
+		shoal.WithSubscription("wills", []string{"wills"}, o.countWill),
 		shoal.WithSubscription("database", []string{"readings"}, o.handle))...)
 	require.NoError(t, err)
 	require.NoError(t, b.Start(t.Context()))
@@ -91,16 +109,18 @@ func throughOutage(t *testing.T, d device, opts ...shoal.Option) (sent, lost []s
 		_, ok := o.handled.Load(payload)
 		return ok
 	})
-	return sent, lost, int(o.disconnects.Load())
+	return o, sent, lost
 }
 
-func TestDevicesLoseNothingInAnOutage(t *testing.T) {
+func TestDevicesStayConnectedInAnOutage(t *testing.T) {
 	t.Parallel()
 	for name, d := range map[string]device{
 		"autopaho":          paho5{},
 		"paho.mqtt.golang":  paho3{},
 		"paho_python_3.1.1": python("4"),
 		"paho_python_5":     python("5"),
+		"paho_java_3.1.1":   java("4"),
+		"paho_java_5":       java("5"),
 		"mqttjs_3.1.1":      javaScript("4"),
 		"mqttjs_5":          javaScript("5"),
 		"mosquitto_3.1.1":   mosquitto{version: "311"},
@@ -108,10 +128,11 @@ func TestDevicesLoseNothingInAnOutage(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			sent, lost, disconnects := throughOutage(t, d)
-			t.Logf("%d of %d are sent, with %d disconnections", len(sent), outageMessages, disconnects)
+			o, sent, lost := throughOutage(t, d)
+			t.Logf("the library reports %d of %d messages as sent", len(sent), outageMessages)
+			require.True(t, o.hasRefused.Load(), "the outage was longer than the queue")
 			require.Empty(t, lost)
-			require.GreaterOrEqual(t, disconnects, 2, "the outage was longer than the queue")
+			require.Zero(t, o.interruptions.Load())
 			require.Contains(t, sent, strconv.Itoa(outageMessages-1), "the device goes on")
 		})
 	}
@@ -126,7 +147,7 @@ func TestSettingsThatLoseInAnOutage(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			_, lost, _ := throughOutage(t, python("5"), option)
+			_, _, lost := throughOutage(t, python("5"), option)
 			require.NotEmpty(t, lost)
 		})
 	}
@@ -149,10 +170,11 @@ func reportEach(publish func(payload string) (wait func() error)) (sent []string
 }
 
 func (paho5) report(t *testing.T, address string) []string {
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), patience+outageLength)
 	defer cancel()
 	c, err := autopaho.NewConnection(ctx, autopaho.ClientConfig{
 		ServerUrls: []*url.URL{{Scheme: "mqtt", Host: address}}, SessionExpiryInterval: 600,
+		KeepAlive: outageKeepAlive, WillMessage: &paho.WillMessage{Topic: "wills", QoS: 1},
 		ClientConfig: paho.ClientConfig{ClientID: "device"},
 	})
 	require.NoError(t, err)
@@ -165,31 +187,28 @@ func (paho5) report(t *testing.T, address string) []string {
 }
 
 func (paho3) report(t *testing.T, address string) []string {
-	store := mqtt.NewMemoryStore() // as by default
-	c := mqtt.NewClient(mqtt.NewClientOptions().AddBroker("tcp://" + address).SetClientID("device").
-		SetCleanSession(false).SetStore(store))
+	c := mqtt.NewClient(mqtt.NewClientOptions().AddBroker("tcp://"+address).SetClientID("device").
+		SetCleanSession(false).SetKeepAlive(outageKeepAlive*time.Second).
+		SetWill("wills", "gone", 1, false))
 	settled(t, c.Connect())
 	defer c.Disconnect(1000)
-	sent := reportEach(func(payload string) func() error {
+	return reportEach(func(payload string) func() error {
 		token := c.Publish("readings", 1, false, payload)
 		return func() error {
-			require.True(t, token.WaitTimeout(patience), "no answer for %s", payload)
+			require.True(t, token.WaitTimeout(patience+outageLength), "no answer for %s", payload)
 			return token.Error()
 		}
 	})
-	// The library completes a token as soon as it repeats the message, without waiting for a PUBACK.
-	// So the device must stay until its session has nothing left to send.
-	require.Eventually(t, func() bool { return len(store.All()) == 0 }, patience, outagePause)
-	return sent
 }
 
 // report runs mosquitto_pub for each message, as a script does, which learns only the exit status.
 func (k mosquitto) report(t *testing.T, address string) []string {
 	host, port := hostPort(t, address)
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), patience+outageLength)
 	defer cancel()
 	return reportEach(func(payload string) func() error {
 		err := exec.CommandContext(ctx, "mosquitto_pub", "-h", host, "-p", port, "-V", k.version,
+			"-k", strconv.Itoa(outageKeepAlive), "--will-topic", "wills", "--will-qos", "1",
 			"-i", "device", "-c", "-q", "1", "-t", "readings", "-m", payload).Run()
 		return func() error { return err }
 	})
@@ -202,7 +221,7 @@ func (k script) report(t *testing.T, address string) []string {
 	var stdout, stderr strings.Builder
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
 	require.NoError(t, cmd.Start())
-	defer time.AfterFunc(patience, func() { _ = cmd.Process.Kill() }).Stop()
+	defer time.AfterFunc(patience+outageLength, func() { _ = cmd.Process.Kill() }).Stop()
 	err := cmd.Wait()
 	require.NoError(t, err, stderr.String())
 	return strings.Fields(stdout.String())

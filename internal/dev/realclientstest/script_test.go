@@ -23,7 +23,7 @@ import (
 type script struct {
 	interpreter string
 	file        string
-	library     string // how to see whether the library is there: a program that ends with 0
+	library     string // how to see whether the library is there: a program that ends with 0, or "" for jars
 	env         string // the variable that names where libraries are looked for
 	dir         string // where they may be, below testservers.ToolsDir
 	version     string
@@ -43,6 +43,11 @@ func javaScript(version string) script {
 	}
 }
 
+// java has only the command report.
+func java(version string) script {
+	return script{interpreter: "java", file: "Client.java", env: "CLASSPATH", dir: "paho-java/*", version: version}
+}
+
 func (k script) command(t *testing.T, args ...string) *exec.Cmd {
 	t.Helper()
 	testcache.DependOn(t, filepath.Join("testdata", k.file))
@@ -56,6 +61,12 @@ func (k script) require(t *testing.T) {
 	t.Helper()
 	if _, err := exec.LookPath(k.interpreter); err != nil {
 		missing(t, k.interpreter)
+	}
+	if k.library == "" {
+		if jars, _ := filepath.Glob(filepath.Join(testservers.ToolsDir(), k.dir)); len(jars) == 0 {
+			missing(t, "the MQTT library of "+k.interpreter)
+		}
+		return
 	}
 	run := "-c"
 	if k.interpreter == "node" {

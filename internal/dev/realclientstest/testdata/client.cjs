@@ -6,6 +6,7 @@ const { setTimeout: sleep } = require('node:timers/promises');
 const mqtt = require('mqtt');
 
 const keepSeconds = 600;
+const reportKeepAliveSeconds = 5;
 
 function options(host, port, version, clientId, keep) {
   const o = {
@@ -73,6 +74,8 @@ function publish(host, port, version, clientId, qos, retain, topic) {
 async function report(host, port, version, count, pause) {
   const o = options(host, port, version, 'device', true);
   delete o.reconnectPeriod;
+  o.keepalive = reportKeepAliveSeconds;
+  o.will = { topic: 'wills', payload: Buffer.from('gone'), qos: 1 };
   const client = await mqtt.connectAsync(o);
   client.on('error', console.error);
   /** @type {Promise<void>[]} */

@@ -12,6 +12,7 @@ from paho.mqtt.packettypes import PacketTypes
 from paho.mqtt.properties import Properties
 
 KEEP_SECONDS = 600
+REPORT_KEEP_ALIVE_SECONDS = 5
 
 
 def say(*words: object) -> None:
@@ -84,7 +85,8 @@ def report(host: str, port: str, version: str, count: str, pause: str) -> None:
     client, options = make(int(version), "device", keep=True)
     published: set[int] = set()
     client.on_publish = lambda client, userdata, mid, reason, properties: published.add(mid)
-    client.connect(host, int(port), **options)
+    client.will_set("wills", "gone", qos=1)
+    client.connect(host, int(port), REPORT_KEEP_ALIVE_SECONDS, **options)
     client.loop_start()
     numbers: dict[int, int] = {}
     for number in range(int(count)):
