@@ -62,6 +62,12 @@ func (p *Progress) CaughtUp() { p.behind, p.full = 0, 0 }
 // IsStalled reports whether the subscriber had stopped at the last Look.
 func (p *Progress) IsStalled(now int64) bool { return time.Duration(now-p.last) >= Stalled }
 
+// SinceProgress returns how long ago the subscriber was last seen to take a message.
+func (p *Progress) SinceProgress(now int64) time.Duration {
+	p.Look(now)
+	return time.Duration(now - p.last)
+}
+
 // Lags records that the queue is full, and reports whether it has not caught up for Grace.
 func (p *Progress) Lags(now int64) bool {
 	if p.full == 0 {

@@ -39,7 +39,7 @@ func (s *Session) markLoss() {
 	case s.phase.Lives():
 		s.queue.MarkLoss()
 	}
-	if s.conn != nil && !s.queue.KnowsOfLoss() {
+	if s.conn != nil && !s.queue.KnowsOfLoss(s.b.Nano()) {
 		s.conn.kick(closeReason{code: packets.QuotaExceeded, reason: reasonLoss})
 	}
 }

@@ -4,6 +4,7 @@ package realclientstest
 
 import (
 	"context"
+	"fmt"
 	"net/url"
 	"os/exec"
 	"path/filepath"
@@ -46,16 +47,16 @@ type device interface {
 
 // outage is a consumer that takes nothing until outageLength after the first refusal.
 type outage struct {
-	over          chan struct{}
-	start, end    func()
-	hasRefused    atomic.Bool
-	interruptions atomic.Int32 // connections that have ended without a DISCONNECT, and wills
-	handled       sync.Map     // by payload
+	over         chan struct{}
+	start, end   func()
+	hasRefused   atomic.Bool
+	interruption atomic.Value // a string, for a will or a connection that has ended without a DISCONNECT
+	handled      sync.Map     // by payload
 }
 
 func (o *outage) Disconnected(e shoal.DisconnectedEvent) {
 	if e.ReasonCode.IsError() {
-		o.interruptions.Add(1)
+		o.interruption.Store(fmt.Sprint(e.ReasonCode, ": ", e.Err))
 	}
 }
 
@@ -65,8 +66,8 @@ func (o *outage) MessageDropped(e shoal.DroppedEvent) {
 	}
 }
 
-func (o *outage) countWill(context.Context, shoal.Message) error {
-	o.interruptions.Add(1)
+func (o *outage) noteWill(context.Context, shoal.Message) error {
+	o.interruption.CompareAndSwap(nil, "a will")
 	return nil
 }
 
@@ -91,7 +92,7 @@ func throughOutage(t *testing.T, d device, opts ...shoal.Option) (o *outage, sen
 	b, err := shoal.New(append(opts, shoal.WithListen("tcp://127.0.0.1:0"), shoal.WithAnonymous(),
 		shoal.WithStorage(disk.Open(filepath.Join(t.TempDir(), "mqtt.db"), disk.WithNoSync())),
 		shoal.WithLimits(shoal.Limits{QueuedMessages: outageQueue}), shoal.WithHook(o),
-		shoal.WithSubscription("wills", []string{"wills"}, o.countWill),
+		shoal.WithSubscription("wills", []string{"wills"}, o.noteWill),
 		shoal.WithSubscription("database", []string{"readings"}, o.handle))...)
 	require.NoError(t, err)
 	require.NoError(t, b.Start(t.Context()))
@@ -103,7 +104,7 @@ func throughOutage(t *testing.T, d device, opts ...shoal.Option) (o *outage, sen
 	require.Eventually(t, func() bool { // the queue keeps the order
 		_ = b.Publish(t.Context(), shoal.Message{TopicName: "readings", QoS: 1, Payload: []byte("last")})
 		_, isEmpty := o.handled.Load("last")
-		return isEmpty
+		return isEmpty && b.Metrics().Connections == 0 // or Shutdown would end the last one
 	}, patience, 50*time.Millisecond)
 	lost = slices.DeleteFunc(slices.Clone(sent), func(payload string) bool {
 		_, ok := o.handled.Load(payload)
@@ -132,7 +133,7 @@ func TestDevicesStayConnectedInAnOutage(t *testing.T) {
 			t.Logf("the library reports %d of %d messages as sent", len(sent), outageMessages)
 			require.True(t, o.hasRefused.Load(), "the outage was longer than the queue")
 			require.Empty(t, lost)
-			require.Zero(t, o.interruptions.Load())
+			require.Nil(t, o.interruption.Load())
 			require.Contains(t, sent, strconv.Itoa(outageMessages-1), "the device goes on")
 		})
 	}
@@ -221,7 +222,7 @@ func (k script) report(t *testing.T, address string) []string {
 	var stdout, stderr strings.Builder
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
 	require.NoError(t, cmd.Start())
-	defer time.AfterFunc(patience+outageLength, func() { _ = cmd.Process.Kill() }).Stop()
+	defer time.AfterFunc(2*patience+outageLength, func() { _ = cmd.Process.Kill() }).Stop()
 	err := cmd.Wait()
 	require.NoError(t, err, stderr.String())
 	return strings.Fields(stdout.String())

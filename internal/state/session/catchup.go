@@ -1,5 +1,7 @@
 package session
 
+import "time"
+
 // A client that returns to a long queue has to catch up while new messages keep arriving. Its queue
 // may be full, and its first acknowledgements take a round trip. So until it has caught up, the
 // size at which it found its queue takes the place of the limits: a shorter queue takes every
@@ -55,9 +57,13 @@ func (s *Session) IsCatchingUp(cost int, now int64) bool {
 	return s.hasShrunk(cost) || s.catchingUp() != nil && s.pacing.progress.IsStarting(now)
 }
 
+// stuckAfter is the time without an acknowledgement after which a client is told of its losses
+// again. A new connection is what frees a client that has mislaid the messages in its window.
+const stuckAfter = 5 * time.Minute
+
 // KnowsOfLoss reports whether a further loss would belong to the episode that the connected client
 // has been told of.
-func (s *Session) KnowsOfLoss() bool {
+func (s *Session) KnowsOfLoss(now int64) bool {
 	c := s.catchingUp()
-	return c != nil && c.knowsOfLoss
+	return c != nil && c.knowsOfLoss && s.pacing.progress.SinceProgress(now) < stuckAfter
 }

@@ -345,3 +345,56 @@ func TestReconnectingDoesNotLengthenAQueueWithoutEnd(t *testing.T) {
 		require.LessOrEqual(t, s.connect(0, "backend").Count(time.Second), 30)
 	})
 }
+
+func TestClientThatStaysStuckIsDisconnectedAgain(t *testing.T) {
+	alone(t, with(shortQueues), func(t *testing.T, s *system) {
+		s.leave("backend", "t")
+		s.publish(11, 0)
+		stuck := s.connect(0, "backend")
+		stuck.Manual = true
+		time.Sleep(10 * time.Minute)
+		s.publish(1, 0)
+		require.Equal(t, packets.QuotaExceeded, stuck.AwaitEnd().ReasonCode)
+	})
+}
+
+// Both sides use QoS 2 and keep reconnecting, and the consumer has a window of one message.
+func TestReconnectsAtAFullQueueNeitherStallNorRepeat(t *testing.T) {
+	everywhere(t, protected(), func(t *testing.T, s *system) {
+		consume := func(node int) *mqtttest.Client {
+			c := mqtttest.New(t, s.dial(node), packets.V5)
+			c.Timeout, c.Manual = time.Minute, true
+			c.Connect(&packets.Connect{ClientID: "backend", Properties: packets.Properties{
+				SessionExpiryInterval: packets.Some[uint32](3600), ReceiveMaximum: packets.Some[uint16](1),
+			}})
+			return c
+		}
+		backend := consume(0)
+		backend.Subscribe(2, "t")
+		backend.Disconnect()
+		device := s.connect(1, "device")
+		for n := range 10 {
+			device.PublishWith(numbered(2, n))
+		}
+		for n := 0; n < 24; n += 2 {
+			time.Sleep(time.Second)
+			p := numbered(2, 10+n)
+			device.Send(p)
+			requireHeld(device, time.Second)
+			device = s.connect(n%3, "device")
+			p.Dup = true
+			device.Send(p)
+			backend = consume(n % 3)
+			require.Equal(t, n, numberOf(backend.Receive().Payload))
+			require.Equal(t, n+1, numberOf(backend.Receive().Payload))
+			backend.Disconnect()
+			device.Published(p)
+			device.PublishWith(numbered(2, 11+n))
+		}
+		backend = consume(0)
+		for n := 24; n < 34; n++ {
+			require.Equal(t, n, numberOf(backend.Receive().Payload))
+		}
+		backend.ExpectNoMessage(time.Second)
+	})
+}
