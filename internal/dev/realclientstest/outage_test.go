@@ -104,7 +104,7 @@ func throughOutage(t *testing.T, d device, opts ...shoal.Option) (o *outage, sen
 	require.Eventually(t, func() bool { // the queue keeps the order
 		_ = b.Publish(t.Context(), shoal.Message{TopicName: "readings", QoS: 1, Payload: []byte("last")})
 		_, isEmpty := o.handled.Load("last")
-		return isEmpty && b.Metrics().Connections == 0 // or Shutdown would end the last one
+		return isEmpty && b.Metrics().ConnectionsOpen == 0 // or Shutdown would end the last one
 	}, patience, 50*time.Millisecond)
 	lost = slices.DeleteFunc(slices.Clone(sent), func(payload string) bool {
 		_, ok := o.handled.Load(payload)

@@ -129,6 +129,7 @@ func (s *system) startFleet(size int, interval time.Duration) *fleet {
 }
 
 func (f *fleet) report(ctx context.Context, i int, d *distant) {
+	time.Sleep(f.betweenSends * time.Duration(i) / fleetSize) // so that readings arrive in each round trip
 	for ctx.Err() == nil && !f.isOver.Load() {
 		if n := f.sent[i].Load(); n-f.acked[i].Load() < 20 {
 			reading := make([]byte, f.size)
@@ -274,7 +275,16 @@ func TestFullQueueRecoversWithoutAnySetting(t *testing.T) {
 	for _, o := range outages() {
 		t.Run(o.name, func(t *testing.T) {
 			k := new(sink)
-			onSmallStores(t, o.brokerOptions(k), func(t *testing.T, s *system) { o.run(t, s, k, 8<<10, longtest.Or(t, 8, time.Duration(60))*time.Second) })
+			free, size := int64(6<<20), 8<<10
+			if o.name == "client" || o.drops && longtest.Enabled(t) {
+				free, size = 220<<20, 100<<10 // a connected client has 64 MiB in any case
+			}
+			onSmallStores(t, free, o.brokerOptions(k), func(t *testing.T, s *system) {
+				if free > 100<<20 && s.cluster != nil {
+					longtest.Only(t, "each node copies 100 MB")
+				}
+				o.run(t, s, k, size, longtest.Or(t, 8, time.Duration(60))*time.Second)
+			})
 		})
 	}
 }
@@ -292,19 +302,20 @@ func TestFullQueueRecoversAtEachLimit(t *testing.T) {
 }
 
 func TestClientReturnsToAFullSharedLimit(t *testing.T) {
-	alone(t, with(shoal.WithTotalLimits(shoal.TotalLimits{QueuedBytes: 1 << 20})), func(t *testing.T, s *system) {
+	options := with(shoal.WithTotalLimits(shoal.TotalLimits{QueuedBytes: 1 << 20}),
+		shoal.WithLimits(shoal.Limits{InFlight: 1000})) // a shorter queue would always have space
+	alone(t, options, func(t *testing.T, s *system) {
 		s.leave("backend", "t")
 		f := s.startFleet(16, 5*time.Millisecond)
 		time.Sleep(15 * time.Second)
-		dropped := s.single.Metrics().Dropped[shoal.DropBrokerFull]
-		require.NotZero(t, dropped)
 		connect := &packets.Connect{ProtocolVersion: packets.V5, ClientID: "backend"}
 		backend := s.connectDistant(0, connect, func(d *distant, p packets.Packet) {
 			if p, ok := p.(*packets.Publish); ok {
 				d.send(&packets.PubAck{PacketID: p.PacketID})
 			}
 		})
-		dropped = s.single.Metrics().Dropped[shoal.DropBrokerFull]
+		dropped := s.single.Metrics().Dropped[shoal.DropBrokerFull]
+		require.NotZero(t, dropped)
 		time.Sleep(5 * time.Second)
 		f.isOver.Store(true)
 		require.False(t, backend.hasLost.Load())

@@ -55,10 +55,9 @@ func (d fixedSpace) Room(context.Context) int64 { return d.bytes }
 
 func (fixedSpace) Paged(shoal.Storage) bool { return true }
 
-// onSmallStores is everywhere with stores in which a queue gets one or two megabytes.
-func onSmallStores(t *testing.T, options func() []shoal.Option, test func(*testing.T, *system)) {
+// onSmallStores is everywhere with stores that have so many free bytes.
+func onSmallStores(t *testing.T, free int64, options func() []shoal.Option, test func(*testing.T, *system)) {
 	t.Helper()
-	const free = 6 << 20
 	t.Run("single", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			path := filepath.Join(t.TempDir(), "mqtt.db")
