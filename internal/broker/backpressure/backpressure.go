@@ -42,7 +42,7 @@ const (
 type Publisher interface {
 	// Obstacle reports why the message would be refused now, or false if it is worth an attempt.
 	Obstacle() (why health.Cause, isBlocked bool)
-	// Call asks for an attempt, and must not block. The attempt ends with Wait, WaitAgain or Leave.
+	// Call asks for an attempt, and must not block. The attempt ends with Leave, or a Wait method.
 	Call()
 }
 
@@ -86,10 +86,25 @@ func (ls *Lines) Wait(p *Place, why health.Cause) {
 func (ls *Lines) WaitAgain(p *Place, why health.Cause) {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
+	ls.rejoin(p, why, p.ticket)
+}
+
+// WaitLast is WaitAgain for a failure that may concern only this publisher, which therefore goes
+// behind all others.
+func (ls *Lines) WaitLast(p *Place, why health.Cause) {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	ls.tickets++
+	ls.rejoin(p, why, ls.tickets)
+}
+
+// rejoin ends an attempt that has failed. The caller holds ls.mu.
+func (ls *Lines) rejoin(p *Place, why health.Cause, ticket uint64) {
 	if p.line != nil && p.line.cause == why {
 		p.line.hasFailed = true
 	}
 	p.leave()
+	p.ticket = ticket
 	ls.join(p, why)
 }
 

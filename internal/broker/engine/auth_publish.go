@@ -8,6 +8,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/access"
+	"github.com/shoalmq/shoal/internal/broker/health"
 	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -42,10 +43,17 @@ func (c *Conn) mayPublish(batch *Batch, p *packets.Publish) *refusal {
 	if !answer.Code.IsError() {
 		return nil
 	}
-	return &refusal{
+	r := &refusal{
 		code: answer.Code, reason: answer.Reason, cause: cause, drop: metrics.DropNotAuthorized,
 	}
+	if errs.IsTemporary(cause) {
+		r.waitsFor = undecided
+	}
+	return r
 }
+
+// undecided is the cause for which a message is held until the Authorizer decides.
+var undecided = health.Cause{Limit: health.Authorizer}
 
 // updateAuthCache brings the cache into a new epoch.
 func (c *Conn) updateAuthCache(cache *rights.PublishCache, epoch uint32) {

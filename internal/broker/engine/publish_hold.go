@@ -8,6 +8,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/backpressure"
+	"github.com/shoalmq/shoal/internal/broker/checks"
 	"github.com/shoalmq/shoal/internal/broker/health"
 	"github.com/shoalmq/shoal/internal/broker/quota"
 	"github.com/shoalmq/shoal/packets"
@@ -91,7 +92,7 @@ func (c *Conn) refuseOrHold(batch *Batch, m *publication, r *refusal) *connEnd {
 	if r.waitsFor == (health.Cause{}) || p.QoS == 0 {
 		return c.refusePublish(batch, p, r)
 	}
-	if !m.wasRefused {
+	if !m.wasRefused && r.waitsFor != undecided {
 		m.wasRefused = true
 		c.reportRefusal(p, r)
 	}
@@ -101,7 +102,7 @@ func (c *Conn) refuseOrHold(batch *Batch, m *publication, r *refusal) *connEnd {
 	// If another node may already have delivered the message, the client must not consider it
 	// refused.
 	mayBeOut := p.QoS == 2 && p.Dup && c.b.cluster != nil && c.s.checkPersistent()
-	if c.takesRefusalCodes() && !mayBeOut {
+	if c.takesRefusalCodes() && !mayBeOut && r.waitsFor != undecided {
 		return c.answerRefused(batch, p, r)
 	}
 	batch.endRun() // the earlier messages are acknowledged
@@ -148,11 +149,17 @@ func (c *Conn) holdFirst(batch *Batch, m *publication, why health.Cause) {
 		h.discards = true
 		refused.describe(m.packet)
 	}
+	if why == undecided {
+		refused.askAgainAt = time.Now().Add(checks.RetryInterval)
+	}
 	h.refused.Store(refused)
 	h.isWaiting = true
-	if isNew || h.hasReleased {
+	switch {
+	case isNew || h.hasReleased:
 		c.b.waiting.Wait(&h.place, why)
-	} else {
+	case why == undecided: // the Authorizer may never decide about this one client
+		c.b.waiting.WaitLast(&h.place, why)
+	default:
 		c.b.waiting.WaitAgain(&h.place, why)
 	}
 }
@@ -319,6 +326,7 @@ type refusedMessage struct {
 	deliveryQoS packets.Optional[packets.QoS]
 	isPrepared  bool           // as in publication; until then, the subscribers are not known
 	tenant      *quota.Account // may be nil
+	askAgainAt  time.Time      // zero unless the Authorizer has not decided
 }
 
 // describe keeps no more of a packet than decides whether it is refused.
@@ -335,6 +343,8 @@ func (m *refusedMessage) describe(p *packets.Publish) {
 func (h *heldMessages) Obstacle() (why health.Cause, isBlocked bool) {
 	c, b, m := h.c, h.c.b, h.refused.Load()
 	switch {
+	case time.Now().Before(m.askAgainAt):
+		return undecided, true
 	case b.limits.LacksMemoryFor(m.packet, m.omitted, c.clientID):
 		return health.Cause{Limit: health.Memory}, true
 	case m.tenant != nil && m.tenant.RefusesPublishers():

@@ -36,6 +36,9 @@ const Shards = "shards"
 // metric.
 const Store = "store"
 
+// Authorizer is why publishers wait while their permissions cannot be checked. It has no metric.
+const Authorizer = "authorizer"
+
 // The settings that other packages name too.
 const (
 	MemorySetting = "WithMemoryLimit (limits.memory)"

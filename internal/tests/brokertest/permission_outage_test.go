@@ -23,7 +23,8 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// backend is the database behind an application's Authenticator. It denies the topic "denied".
+// backend is the database behind an application's Authenticator. It denies the topic "denied", and
+// fails at the topic "crash".
 type backend struct {
 	mu    sync.Mutex
 	err   error // of each query
@@ -70,8 +71,11 @@ func (d *backend) Authorize(ctx context.Context, r *shoal.AccessRequest) error {
 	if err := d.query(ctx); err != nil {
 		return err
 	}
-	if r.Topic == "denied" {
+	switch r.Topic {
+	case "denied":
 		return errors.New("not this topic")
+	case "crash":
+		return errReset
 	}
 	return nil
 }
@@ -197,5 +201,53 @@ func TestHangingBackendIsNotAskedForEachMessage(t *testing.T) {
 		round()
 		require.Less(t, time.Since(began), 10*time.Second)
 		require.Less(t, d.queries()-before, 10)
+	})
+}
+
+func TestPublishWithoutADecisionIsHeld(t *testing.T) {
+	for _, v := range []packets.Version{packets.V311, packets.V5} {
+		for _, failure := range []error{errReset, errHang, &shoal.Error{ReasonCode: packets.ServerBusy}} {
+			withBackend(t, v, func(t *testing.T, b *shoal.Broker, d *backend, device, sub *mqtttest.Client) {
+				d.fail(failure)
+				sent := []*packets.Publish{
+					{TopicName: "t/new", QoS: 2}, {TopicName: "denied", QoS: 1}, {TopicName: "t/a", QoS: 1},
+				}
+				for _, p := range sent {
+					device.PublishAsync(p)
+				}
+				before := d.queries()
+				for range 5 {
+					device.ExpectNothing(time.Minute)
+					device.Send(&packets.PingReq{})
+					device.Expect(packets.TypePingResp)
+				}
+				require.Less(t, d.queries()-before, 400, "about one a second")
+				require.Empty(t, b.Metrics().Dropped)
+				sub.ExpectNothing(time.Second)
+				d.fail(nil)
+				device.Expect(packets.TypePubRec)
+				require.Equal(t, v == packets.V5, mqtttest.Expect[*packets.PubAck](device).ReasonCode.IsError())
+				require.Equal(t, packets.Success, mqtttest.Expect[*packets.PubAck](device).ReasonCode)
+				sub.ExpectPublish("t/new", "")
+				sub.ExpectPublish("t/a", "")
+			})
+		}
+	}
+}
+
+// A backend may fail at one topic for ever.
+func TestClientWithoutADecisionHoldsNoOtherUp(t *testing.T) {
+	withBackend(t, packets.V5, func(t *testing.T, b *shoal.Broker, d *backend, device, sub *mqtttest.Client) {
+		for i := range 20 {
+			connect(t, b, strconv.Itoa(i)).PublishAsync(&packets.Publish{TopicName: "crash", QoS: 1})
+		}
+		time.Sleep(time.Minute)
+		d.fail(errReset)
+		device.PublishAsync(&packets.Publish{TopicName: "t/new", QoS: 1})
+		device.ExpectNothing(time.Minute)
+		d.fail(nil)
+		began := time.Now()
+		device.Expect(packets.TypePubAck)
+		require.Less(t, time.Since(began), 5*time.Second)
 	})
 }

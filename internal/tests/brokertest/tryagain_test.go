@@ -103,7 +103,7 @@ func TestTemporaryFailureWithholdsTheAcknowledgement(t *testing.T) {
 				require.NoError(t, b.DeleteSession(t.Context(), "device"))
 			}
 		}
-	}, "publish", "authorize publish")
+	}, "publish")
 }
 
 func TestTemporaryFailureRefusesAClientOnlyForNow(t *testing.T) {
