@@ -275,7 +275,7 @@ func AdmitToGroup(ctx context.Context) { sharerules.Joining.Admit(ctx) }
 //     longer than five seconds. The broker keeps the decisions for the topics of a client's last
 //     minute of publishing, and for about 300 others. Without one, a PUBLISH of QoS 1 or 2 is held
 //     until Authorize decides, and its client stays connected. One of QoS 0 is dropped.
-//   - Subscriptions stay as they are until Authorize decides, also if it takes longer than a second.
+//   - Subscriptions stay as they are until Authorize decides, also if it takes over a second.
 //   - InvalidateAuthorization ends these kept decisions, so messages from and to the client wait.
 //   - A client that resumes its session is refused with Server unavailable.
 type Authorizer interface {

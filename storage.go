@@ -258,7 +258,7 @@ type RunTeller interface {
 }
 
 // FailoverTeller is for authors of Storage drivers: an optional interface of a [RunTeller] that is
-// a [VolatileTeller]. A new run of a volatile store may lack messages, so the clients whose sessions
+// a [VolatileTeller]. A new run of a volatile store may lack messages, so clients whose sessions
 // no broker has in memory get Session Present 0. PromotedRuns returns the runs to which that does
 // not apply, because their server has got its data as a replica.
 type FailoverTeller interface {

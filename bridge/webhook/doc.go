@@ -68,7 +68,7 @@
 // These must not hold up the good ones, so in two cases the bridge makes dead letters sooner, at
 // the cost of the order.
 //
-// While it retries failed messages, it keeps up to 1,024 of them, or 8 MiB. If it reaches that limit
+// While it retries failed messages, it keeps up to 1,024 of them, or 8 MiB. If it has that many
 // without any success, the server is down, and all later messages wait. Every ten minutes, the kept
 // ones make way for the next, in case they are all bad. They become dead letters that are never
 // dropped, and arrive by themselves when the server accepts them; see shoal.RetryAlways.

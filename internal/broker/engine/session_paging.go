@@ -132,7 +132,7 @@ func (b *Broker) RestoresWhole(clientID string) bool {
 }
 
 // A backlog from before the store was volatile is read into memory if it leaves half of a queue's
-// default limits for new messages, and all that is read takes at most 1/restoredShare of the memory.
+// default limits for new messages, and the total stays within 1/restoredShare of the memory.
 const (
 	maxRestoredLen   = 50_000
 	maxRestoredBytes = 32 << 20

@@ -39,7 +39,7 @@ func NewLoader() *Loader {
 
 var errSkip = errors.New("the next records are left out")
 
-// Load reads a session from a store. It leaves the backlog there, unless readsWhole returns true for
+// Load reads a session from a store. It leaves the backlog there, unless readsWhole is true for
 // its size. It calls each after every record, with an error if that is damaged. For reroutableAt,
 // see fsm.Backlog.ReroutableAfter.
 func Load(ctx context.Context, store kv.Storage, in *fsm.FailoverSession,
