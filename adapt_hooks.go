@@ -544,11 +544,7 @@ func isAnonymous(a Authenticator, p *access.Principal, c *Credentials) bool {
 	if _, acceptsAll := a.(anonymous); acceptsAll {
 		return true
 	}
-	login, ok := publicPrincipal(p).Data.(interface{ IsAnonymous() bool })
-	if ok && login.IsAnonymous() {
-		return true // the server has no source that verifies this client
-	}
-	return p.Name == "" && !c.HasUserName
+	return p.Standing.IsAnonymous || p.Name == "" && !c.HasUserName
 }
 
 // errForeignPage keeps web pages from using a listener that is meant for the programs of one
@@ -616,10 +612,14 @@ func enginePrincipal(p *Principal, c *Credentials) *access.Principal {
 	if p == nil {
 		p = &Principal{Name: c.UserName}
 	}
+	var standing access.Standing
+	if admitted, ok := p.Data.(interface{ Standing() access.Standing }); ok { // by the server
+		standing = admitted.Standing()
+	}
 	return &access.Principal{
 		Name: p.Name, Expires: p.Expires, ClientID: p.ClientID, MountPoint: p.MountPoint,
 		Tenant: p.Tenant, Limits: p.Limits.toEngine(), Realm: (*access.Realm)(p.Realm), Public: p,
-		IsFindable: rights.IsFindable(p, p.Data),
+		IsFindable: rights.IsFindable(p, p.Data), Standing: standing,
 	}
 }
 

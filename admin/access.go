@@ -27,18 +27,15 @@ const (
 	RoleOperate Role = "operate"
 )
 
-// The roles of requests without credentials.
-const (
-	roleNone  Role = "none"
-	roleLocal Role = "local" // see withoutCredentials
-)
+// roleNone is the role of requests without credentials.
+const roleNone Role = "none"
 
 // includes reports whether r may do all that other may do.
 func (r Role) includes(other Role) bool {
 	return ranks[r] >= ranks[other]
 }
 
-var ranks = map[Role]int{roleNone: 0, roleLocal: 1, RoleRead: 2, RoleOperate: 3}
+var ranks = map[Role]int{roleNone: 0, RoleRead: 1, RoleOperate: 2}
 
 // Token gives a role to requests with the header "Authorization: Bearer " and its Secret.
 type Token struct {
@@ -110,16 +107,17 @@ type caller struct {
 }
 
 // withoutCredentials returns the caller of a request that has none. A request from this machine
-// gets health and figures, unless Config.Token or Config.User is set. It gets the names of clients
-// and topics only if the broker has no users. Nor does it get them through a proxy, which makes all
-// requests look local.
+// gets health and figures, unless Config.Token or Config.User is set. It gets no names of clients
+// or topics, because a proxy makes all requests look local.
 func (h *Handler) withoutCredentials(r *http.Request) caller {
-	who := caller{role: roleNone}
-	who.seesFigures = h.cfg.Token == "" && h.cfg.User == nil && fromThisMachine(r)
-	if who.seesFigures && !ipnet.IsProxied(r.Header) && !inventory.Of(h.cfg.Broker).HasUsers() {
-		who.role = roleLocal
-	}
-	return who
+	seesFigures := h.cfg.Token == "" && h.cfg.User == nil && fromThisMachine(r)
+	return caller{role: roleNone, seesFigures: seesFigures}
+}
+
+// opensComqttLists reports whether Config.OpenComqttLists applies to a request from this machine.
+func (h *Handler) opensComqttLists(r *http.Request) bool {
+	return h.cfg.OpenComqttLists && !ipnet.IsProxied(r.Header) &&
+		!inventory.Of(h.cfg.Broker).HasUsers()
 }
 
 // identify returns who has sent a request. If the credentials are wrong, it returns an error, and
@@ -202,7 +200,8 @@ func (h *Handler) attempted(r *http.Request, who caller, wrong string) (caller, 
 func (h *Handler) authorize(r *http.Request, rt *route) (caller, error) {
 	// Browsers add cookies and Basic credentials by themselves. Requests that only read are checked
 	// too if they need credentials, because a backup or a trace costs something.
-	if r.Method != http.MethodGet && r.Method != http.MethodHead || rt.role.includes(RoleRead) {
+	if r.Method != http.MethodGet && r.Method != http.MethodHead ||
+		rt.role != roleNone && !rt.statistics {
 		unsafe := *r
 		unsafe.Method = http.MethodPost
 		if new(http.CrossOriginProtection).Check(&unsafe) != nil {
@@ -216,7 +215,8 @@ func (h *Handler) authorize(r *http.Request, rt *route) (caller, error) {
 	switch {
 	case err != nil && ours(rt.pattern): // the other paths ignore credentials that they do not need
 		return who, err
-	case who.role.includes(rt.role), who.seesFigures && rt.statistics:
+	case who.role.includes(rt.role), who.seesFigures && rt.statistics,
+		who.seesFigures && rt.comqttList && h.opensComqttLists(r):
 		return who, nil
 	case err != nil:
 		return who, err
@@ -226,9 +226,6 @@ func (h *Handler) authorize(r *http.Request, rt *route) (caller, error) {
 	case rt.statistics && h.cfg.Token == "" && h.cfg.User == nil:
 		return who, failf(http.StatusForbidden,
 			"only this machine is answered: set a token to ask from elsewhere")
-	case who.seesFigures && inventory.Of(h.cfg.Broker).HasUsers():
-		return who, failf(http.StatusUnauthorized, "this broker has users, so all but health and "+
-			"figures needs a token, also on this machine: Authorization: Bearer …")
 	}
 	return who, failf(http.StatusUnauthorized, "show the token: Authorization: Bearer …")
 }

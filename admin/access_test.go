@@ -55,7 +55,7 @@ func TestEveryChangeNeedsTheRoleOperateAndIsLogged(t *testing.T) {
 func TestPayloadsNeedCredentials(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := broker(t)
-		f := newFace(t, admin.Config{Broker: b, Nodes: func() []admin.Node {
+		f := newFace(t, admin.Config{Broker: b, OpenComqttLists: true, Nodes: func() []admin.Node {
 			return []admin.Node{{}}
 		}})
 		conn, err := b.Dial(t.Context())
@@ -74,12 +74,11 @@ func TestPayloadsNeedCredentials(t *testing.T) {
 		}
 		require.Equal(t, http.StatusUnauthorized, f.send("", "GET /api/v2/trace?filter=t", "").Code)
 		for _, path := range []string{"retained", "client?client_id=c", "client/messages?client_id=c"} {
-			w := f.send("", "GET /api/v2/"+path, "")
-			require.Equal(t, http.StatusOK, w.Code, path)
-			require.NotContains(t, w.Body.String(), "secret", path)
+			require.Equal(t, http.StatusUnauthorized, f.send("", "GET /api/v2/"+path, "").Code, path)
 		}
+		require.Equal(t, http.StatusOK, f.send("", "GET /api/v1/mqtt/clients", "").Code)
 		proxy := header("X-Forwarded-For", "203.0.113.7")
-		require.Equal(t, http.StatusUnauthorized, f.send("", "GET /api/v2/clients", "", proxy).Code)
+		require.Equal(t, http.StatusUnauthorized, f.send("", "GET /api/v1/mqtt/clients", "", proxy).Code)
 		require.Equal(t, http.StatusOK, f.send("", "GET /api/v1/mqtt/stat/online", "", proxy).Code)
 	})
 }
@@ -183,7 +182,7 @@ func TestWrongCredentialsFromThisMachine(t *testing.T) {
 		} {
 			f := newFace(t, admin.Config{Broker: broker(t)})
 			for path, want := range map[string]int{
-				"/api/v2/status": 401, "/api/v2/clients": 401, "/api/v2/caller": 401,
+				"/api/v2/status": 401, "/api/v2/history": 401, "/api/v2/caller": 401,
 				"/metrics": 200, "/api/v1/mqtt/stat/overall": 200, "/api/v1/mqtt/stat/online": 200,
 			} {
 				require.Equal(t, want, f.send("", "GET "+path, "", wrong).Code, path)

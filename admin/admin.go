@@ -60,6 +60,10 @@ type Config struct {
 	// is told to requests from this machine, so that shoalctl finds it. The handler does not
 	// read it.
 	TokenFile string
+	// OpenComqttLists lets requests from this machine list clients and topics below /api/v1
+	// without credentials, as tools for comqtt expect. It has no effect with Token or User, or if
+	// the broker has users. Behind a proxy that adds no X-Forwarded-For, anybody gets these lists.
+	OpenComqttLists bool
 	// User reports whether a user with this name and password has access. It is called on the
 	// goroutine of the request, concurrently, and again each minute while a login is in use.
 	// Default: there are no users.
@@ -246,7 +250,7 @@ func (h *Handler) ready(w http.ResponseWriter, r *http.Request) {
 
 // guarded adds a handler for statistics that are not JSON.
 func (h *Handler) guarded(pattern string, next http.Handler) {
-	rt := &route{pattern: pattern, role: roleLocal, statistics: true}
+	rt := &route{pattern: pattern, role: RoleRead, statistics: true}
 	h.mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
 		if _, err := h.authorize(r, rt); err != nil {
 			h.fail(w, r, err)

@@ -26,13 +26,10 @@ type usersCall struct {
 	users *builtin.Users
 }
 
-// handleBuiltin adds a route that needs Config.BuiltinUsers. Even to read, it needs credentials.
+// handleBuiltin adds a route that needs Config.BuiltinUsers.
 func handleBuiltin[In, Out any](h *Handler, rt route,
 	fn func(usersCall, context.Context, In) (Out, error),
 ) {
-	if rt.role == roleLocal {
-		rt.role = RoleRead
-	}
 	handle(h, rt, func(ctx context.Context, c *call, in In) (out Out, err error) {
 		var users *builtin.Users
 		if h.cfg.BuiltinUsers != nil {

@@ -11,9 +11,9 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// reads returns the route of a request that shows no payloads, unless it asks for them.
+// reads returns the route of a request that changes nothing.
 func reads(path, summary string) route {
-	return route{pattern: "GET " + api.Prefix + path, role: roleLocal, summary: summary}
+	return route{pattern: "GET " + api.Prefix + path, role: RoleRead, summary: summary}
 }
 
 // changes returns the route of a request that changes something.
@@ -22,14 +22,6 @@ func changes(method, path, action, summary string) route {
 		pattern: method + " " + api.Prefix + path, role: RoleOperate, action: action,
 		summary: summary,
 	}
-}
-
-// mayShow returns an error if a request without credentials asks for payloads.
-func (c *call) mayShow(payloads bool) error {
-	if payloads && !c.who.role.includes(RoleRead) {
-		return failf(http.StatusUnauthorized, "payloads need a token: Authorization: Bearer …")
-	}
-	return nil
 }
 
 func (h *Handler) clientRoutes() {
@@ -74,21 +66,15 @@ func (h *Handler) clients(ctx context.Context, _ *call, in api.ClientQuery,
 	return pageOf(p, clientOf), err
 }
 
-func (h *Handler) client(ctx context.Context, c *call, in api.ClientRequest,
+func (h *Handler) client(ctx context.Context, _ *call, in api.ClientRequest,
 ) (api.ClientDetail, error) {
-	if err := c.mayShow(in.Payloads); err != nil {
-		return api.ClientDetail{}, err
-	}
 	d, err := h.cfg.Broker.Client(ctx, in.ClientID,
 		shoal.ClientOptions{Payloads: in.Payloads, Ended: in.Ended})
 	return detailOf(d), err
 }
 
-func (h *Handler) queue(ctx context.Context, c *call, in api.QueueQuery,
+func (h *Handler) queue(ctx context.Context, _ *call, in api.QueueQuery,
 ) (api.Page[api.QueuedMessage], error) {
-	if err := c.mayShow(in.Payloads); err != nil {
-		return api.Page[api.QueuedMessage]{}, err
-	}
 	p, err := h.cfg.Broker.QueuedMessagesPage(ctx,
 		shoal.QueueQuery{ClientID: in.ClientID, Payloads: in.Payloads}, shoal.Paging(in.Paging))
 	return pageOf(p, queuedOf), err

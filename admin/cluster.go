@@ -2,12 +2,10 @@ package admin
 
 import (
 	"context"
-	"strings"
 	"time"
 
 	"github.com/shoalmq/shoal"
 	api "github.com/shoalmq/shoal/internal/operate/adminapi"
-	"github.com/shoalmq/shoal/internal/operate/inventory"
 )
 
 const (
@@ -54,23 +52,14 @@ func (h *Handler) clusterRoutes() {
 	})
 }
 
-// status leaves out what may name a client or a topic for a caller who may only get statistics. If
-// the broker has users, that is the text of each problem and warning.
+// status leaves out the problems and warnings for a caller who may only get statistics, because
+// they may name clients and topics.
 func (h *Handler) status(ctx context.Context, c *call, _ nothing) (api.Status, error) {
 	s, err := h.cfg.Broker.ClusterStatus(ctx)
-	if c.who.role == roleNone && inventory.Of(h.cfg.Broker).HasUsers() {
+	if c.who.role == roleNone {
 		hidden := []string{"the details need a token"}
 		s.Problems = hidden[:min(len(s.Problems), 1)]
 		s.Warnings = hidden[:min(len(s.Warnings), 1)]
-	}
-	for i, problem := range s.Problems {
-		switch short, ofBridge := inventory.WithoutReason(problem); {
-		case !ofBridge:
-		case c.who.role == roleNone:
-			s.Problems[i] = short
-		default:
-			s.Problems[i] = short + ": " + c.withoutPayload(strings.TrimPrefix(problem, short+": "))
-		}
 	}
 	return clusterOf(s), err
 }

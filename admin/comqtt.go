@@ -116,14 +116,12 @@ type comqttCapabilities struct {
 
 // comqtt returns the route of one of comqtt's paths. Those with an action change something.
 func comqtt(method, path, action, summary string) route {
-	rt := route{pattern: method + " /api/v1" + path, role: roleLocal, action: action, summary: summary}
+	rt := route{pattern: method + " /api/v1" + path, role: RoleRead, action: action, summary: summary}
 	if action != "" {
 		rt.role = RoleOperate
 	}
 	rt.statistics = strings.Contains(path, "/stat/") || path == "/cluster/nodes" && action == ""
-	if method == http.MethodGet && strings.HasSuffix(path, "/retained") {
-		rt.role = RoleRead
-	}
+	rt.comqttList = action == "" && !strings.HasSuffix(path, "/retained")
 	return rt
 }
 
@@ -256,7 +254,7 @@ func (h *Handler) clientsOfNode(ctx context.Context, c *call, node string, p com
 }
 
 func (h *Handler) comqttClient(ctx context.Context, c *call, id string) (comqttClient, error) {
-	d, err := h.cfg.Broker.Client(ctx, id, shoal.ClientOptions{Payloads: c.mayShow(true) == nil})
+	d, err := h.cfg.Broker.Client(ctx, id, shoal.ClientOptions{Payloads: c.who.role != roleNone})
 	client := comqttClient{
 		ID: d.ClientID, IP: d.Address, Online: d.State == shoal.ClientConnected, Username: d.User,
 		TopicFilters: each(d.Subscribed, func(s shoal.ClientSubscription) string {

@@ -13,13 +13,10 @@ import (
 )
 
 func (h *Handler) deadLetterRoutes() {
-	// A reason may quote a payload, so even the counts need a token.
-	list := reads("/dead-letters", "List the dead letters of a bridge, the oldest first")
-	count := reads("/dead-letters/count", "Count the dead letters of a bridge by their reasons")
-	list.role = RoleRead
-	count.role = RoleRead
-	handle(h, list, h.deadLetters)
-	handle(h, count, h.countDeadLetters)
+	handle(h, reads("/dead-letters", "List the dead letters of a bridge, the oldest first"),
+		h.deadLetters)
+	handle(h, reads("/dead-letters/count", "Count the dead letters of a bridge by their reasons"),
+		h.countDeadLetters)
 	handle(h, changes("POST", "/dead-letters/resend", "resend dead letters",
 		"Have a bridge send dead letters again; each is kept until it is delivered"),
 		h.changeDeadLetters(h.resendDeadLetters))

@@ -189,13 +189,10 @@ func TestManyDeadLettersAreAProblem(t *testing.T) {
 			"bad number")
 		f.ok("GET /metrics", "", `shoal_bridge_set_aside_total{bridge="db"} 24`,
 			`shoal_bridge_dead_letters{bridge="db"} 24`, `shoal_bridge_delivered_total{bridge="db"} 2412`)
-		for _, line := range []string{getStatus, "GET /api/v2/bridges"} {
-			withoutToken := f.send("", line, "").Body.String()
-			require.Contains(t, withoutToken, "12 of its last 24 messages have become dead letters")
-			require.NotContains(t, withoutToken, "number", "any part of a reason may be a payload")
-		}
-		proxied := f.send("", getStatus, "", header("X-Forwarded-For", "192.0.2.1")).Body.String()
-		require.Contains(t, proxied, `24 dead letters)"`)
+		withoutToken := f.send("", getStatus, "").Body.String()
+		require.Contains(t, withoutToken, degraded)
+		require.NotContains(t, withoutToken, "number", "any part of a reason may be a payload")
+		require.Equal(t, http.StatusUnauthorized, f.send("", "GET /api/v2/bridges", "").Code)
 		time.Sleep(5 * time.Minute)
 		f.ok(getStatus, "", healthy)
 

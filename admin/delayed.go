@@ -18,13 +18,10 @@ func (h *Handler) delayedRoutes() {
 var errNoDelays = failf(http.StatusNotImplemented, "delayed publishing is off; the server's key "+
 	"is delayed.enabled, and a program sets admin.Config.Delayed")
 
-func (h *Handler) delayed(ctx context.Context, c *call, in api.DelayedQuery,
+func (h *Handler) delayed(ctx context.Context, _ *call, in api.DelayedQuery,
 ) (none api.Page[api.DelayedMessage], _ error) {
 	if h.cfg.Delayed == nil {
 		return none, errNoDelays
-	}
-	if err := c.mayShow(in.Payloads); err != nil {
-		return none, err
 	}
 	p, err := h.cfg.Delayed.List(ctx, in.Cursor, cmp.Or(in.Limit, 100))
 	items := each(p.Messages, func(d delayed.Message) api.DelayedMessage {

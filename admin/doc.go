@@ -20,14 +20,14 @@
 //
 // # Access
 //
-// Everyone may use /livez and /readyz. Whatever shows payloads needs [RoleRead], and whatever
-// changes something [RoleOperate], by a token ("Authorization: Bearer …") or by a user name and
-// password. Changes are logged to Config.Logger with who has requested them.
+// Everyone may use /livez and /readyz. Whatever reads needs [RoleRead], and whatever changes
+// something [RoleOperate], by a token ("Authorization: Bearer …") or by a user name and password.
+// Changes are logged to Config.Logger with who has requested them.
 //
-// The other paths need RoleRead too. But if neither Config.Token nor Config.User is set, clients on
-// the same machine get health and figures without credentials. If the broker has no users, they
-// also get the lists of clients and topics. They must use a loopback address as the host name, so
-// that web pages from elsewhere cannot send requests through a local browser.
+// If neither Config.Token nor Config.User is set, clients on the same machine get health and
+// figures without credentials, but no lists; see also Config.OpenComqttLists. They must use a
+// loopback address as the host name, so that web pages from elsewhere cannot send requests through
+// a local browser.
 //
 // A watch, a trace, a download and an upload end when their token or their login does. A login ends
 // within a minute when Config.User no longer accepts its password.

@@ -2,7 +2,6 @@ package admin
 
 import (
 	"context"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -52,7 +51,7 @@ func (h *Handler) listeners(ctx context.Context, _ *call, _ nothing,
 	return page, err
 }
 
-func (h *Handler) bridges(ctx context.Context, c *call, _ nothing) (api.Page[api.Bridge], error) {
+func (h *Handler) bridges(ctx context.Context, _ *call, _ nothing) (api.Page[api.Bridge], error) {
 	nodes, page, err := inventories[api.Bridge](ctx, h)
 	for _, n := range nodes {
 		for i := range n.Bridges {
@@ -60,8 +59,8 @@ func (h *Handler) bridges(ctx context.Context, c *call, _ nothing) (api.Page[api
 			page.Items = append(page.Items, api.Bridge{
 				Name: b.Name, Node: n.Name, State: b.State, Since: b.Since, Queued: b.Queued,
 				QueuedBytes: b.QueuedBytes, Delivered: b.Delivered, Published: b.Published,
-				Failed: b.Failed, Restarts: b.Restarts, LastError: c.withoutPayload(b.LastError),
-				LastErrorAt: b.LastErrorAt, Problem: c.withoutPayload(b.Problem),
+				Failed: b.Failed, Restarts: b.Restarts, LastError: b.LastError,
+				LastErrorAt: b.LastErrorAt, Problem: b.Problem,
 				ProblemSince: b.ProblemSince, OldestAge: b.OldestAge.Seconds(),
 				SetAside:    b.SetAside,
 				DeadLetters: b.DeadLetters, DeadLetterBytes: b.DeadLetterBytes,
@@ -72,25 +71,6 @@ func (h *Handler) bridges(ctx context.Context, c *call, _ nothing) (api.Page[api
 		return strings.Compare(a.Name, b.Name)
 	})
 	return page, err
-}
-
-// commonReasons matches the usual phrases in the error of a bridge.
-var commonReasons = regexp.MustCompile(strings.Join([]string{
-	`^(\d+ of its|the) last \d+ messages have become dead letters`, `^dead letters cannot be stored`,
-	`^it has stopped delivering`, `^the other broker is unreachable`, `acknowledges nothing`,
-	`^webhook: the server answers \d{3}`, `the database refuses the row`, `connection refused`,
-	`connection reset`, `no such host`, `no route to host`, `timeout`, `failed to verify certificate`,
-	`kafka cannot be read`, `this broker does not accept the message`,
-}, "|"))
-
-// withoutPayload reduces the error of a bridge to its usual phrases, unless the caller may see
-// payloads. The other system may repeat a payload anywhere in its answer, and in any spelling.
-func (c *call) withoutPayload(text string) string {
-	if text == "" || c.who.role.includes(RoleRead) {
-		return text
-	}
-	phrases := slices.Compact(commonReasons.FindAllString(text, 3))
-	return strings.Join(append(phrases, "the details need a token"), "; ")
 }
 
 func (h *Handler) settings(ctx context.Context, _ *call, in api.SettingsQuery,

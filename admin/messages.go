@@ -43,11 +43,8 @@ func (h *Handler) messageRoutes() {
 	}, h.watch)
 }
 
-func (h *Handler) retained(ctx context.Context, c *call, in api.RetainedQuery,
+func (h *Handler) retained(ctx context.Context, _ *call, in api.RetainedQuery,
 ) (api.Page[api.Message], error) {
-	if err := c.mayShow(in.Payloads); err != nil {
-		return api.Page[api.Message]{}, err
-	}
 	p, err := h.cfg.Broker.RetainedMessagesPage(ctx,
 		shoal.RetainedQuery{Filter: in.Filter, Payloads: in.Payloads}, shoal.Paging(in.Paging))
 	return pageOf(p, messageOf), err

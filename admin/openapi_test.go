@@ -122,16 +122,13 @@ func (s schemas) operation(r admin.Route) object {
 	}
 	security := []object{{"token": []string{}}, {"user": []string{}}, {"cookie": []string{}}}
 	description := "Needs the role " + string(r.Role) + "."
-	switch r.Role {
-	case "none":
+	switch {
+	case r.Role == "none":
 		security = []object{{}}
 		description = "Needs no credentials."
-	case "local":
+	case r.Statistics:
 		security = append(security, object{})
-		description = "Needs the role read, or no credentials on the same machine if the broker has no users."
-		if r.Statistics {
-			description = "Needs the role read, or no credentials on the same machine."
-		}
+		description = "Needs the role read, or no credentials on the same machine."
 	}
 	op := object{
 		"summary": r.Summary, "description": description, "tags": []string{tag}, "security": security,

@@ -24,10 +24,15 @@ func (everybody) Authenticate(_ context.Context, c *shoal.Credentials) (*shoal.P
 	return &shoal.Principal{Name: c.UserName}, nil
 }
 
-func TestBrokerWithUsersShowsOnlyFiguresWithoutCredentials(t *testing.T) {
+// A proxy that adds no header makes each request look like one from this machine.
+func TestOnlyFiguresAreShownWithoutCredentials(t *testing.T) {
+	t.Run("users", func(t *testing.T) { showsOnlyFigures(t, shoal.WithAuthenticator(everybody{})) })
+	t.Run("no users", func(t *testing.T) { showsOnlyFigures(t, shoal.WithAnonymous()) })
+}
+
+func showsOnlyFigures(t *testing.T, access shoal.Option) {
 	synctest.Test(t, func(t *testing.T) {
-		b, err := shoal.New(shoal.WithAuthenticator(everybody{}),
-			shoal.WithRefuseWhenFull("group:hidden"))
+		b, err := shoal.New(access, shoal.WithRefuseWhenFull("group:hidden"))
 		require.NoError(t, err)
 		require.NoError(t, b.Start(t.Context()))
 		defer func() { require.NoError(t, b.Shutdown(t.Context())) }()
@@ -57,7 +62,7 @@ func TestBrokerWithUsersShowsOnlyFiguresWithoutCredentials(t *testing.T) {
 			"/api/v1/cluster/stat/overall", "/api/v1/cluster/stat/online",
 		}, answered)
 		require.Contains(t, f.send("", "GET /api/v2/caller", "").Body.String(), `"role":"none"`)
-		require.Contains(t, f.send("", "GET /api/v2/clients", "").Body.String(), "has users")
+		require.Contains(t, f.send("", "GET /api/v2/clients", "").Body.String(), "token")
 	})
 }
 

@@ -34,6 +34,8 @@ type route struct {
 	action string
 	// statistics says that the response has only numbers about the nodes.
 	statistics bool
+	// comqttList says that Config.OpenComqttLists applies.
+	comqttList bool
 	// long says that the request has no timeout, and takes one of the places in longRequests.
 	long  bool
 	looks looking

@@ -66,14 +66,8 @@ func withRules[In, Out any](h *Handler,
 	}
 }
 
-func allRules(ctx context.Context, c *call, e RuleEngine, _ nothing) (spec.List, error) {
-	l, err := e.List(ctx)
-	for i := range l.Items {
-		if !c.who.role.includes(RoleRead) {
-			l.Items[i].LastError = "" // it may quote a payload
-		}
-	}
-	return l, err
+func allRules(ctx context.Context, _ *call, e RuleEngine, _ nothing) (spec.List, error) {
+	return e.List(ctx)
 }
 
 func saveRule(ctx context.Context, _ *call, e RuleEngine, in spec.Rule) (spec.Rule, error) {

@@ -22,9 +22,8 @@ import (
 func (h *Handler) streamRoutes() {
 	handle(h, reads("/streams", "List the streams, once for each tenant that has a history"),
 		h.listStreams)
-	read := reads("/streams/messages", "Read the messages of a stream, the oldest first")
-	read.role = RoleRead
-	handle(h, read, h.readStream)
+	handle(h, reads("/streams/messages", "Read the messages of a stream, the oldest first"),
+		h.readStream)
 	handle(h, changes("DELETE", "/streams", "delete stream",
 		"Delete what is left of a stream that was removed from the settings"), h.deleteStream)
 }

@@ -66,11 +66,12 @@ type Cluster struct {
 	addresses    peerAddresses
 	leaveOnClose atomic.Bool // Close leaves the cluster
 
-	startMu  sync.Mutex // held during Start, and while Close begins
-	starts   int
-	renamed  error         // the result of checkRenamed in Start
-	stopped  chan struct{} // closed when Close is over
-	closeErr error         // the result of Close
+	startMu    sync.Mutex // held during Start, and while Close begins
+	starts     int
+	renamed    error         // the result of checkRenamed in Start
+	openGossip error         // see checkGossipProtection
+	stopped    chan struct{} // closed when Close is over
+	closeErr   error         // the result of Close
 }
 
 var (
@@ -264,6 +265,13 @@ func start(c *Cluster, self shoal.Node, sm shoal.StateMachine) (_ *running, err 
 	}
 	if err := c.cfg.checkProtection(); err != nil && !isInMemory(peerListener) {
 		return nil, errors.Join(fmt.Errorf("cluster.Config.Secrets: %w", err), peerListener.Close())
+	}
+	if c.isReachable(peerListener) {
+		c.openGossip = c.cfg.checkGossipProtection()
+	}
+	// A node that knows no other one can only create a cluster.
+	if c.openGossip != nil && len(c.cfg.Join) == 0 && (c.cfg.Bootstrap || c.cfg.ExpectNodes == 1) {
+		return nil, errors.Join(c.openGossip, peerListener.Close())
 	}
 	h := &handler{sm: sm}
 	mesh := peer.New(peer.Config{

@@ -169,7 +169,8 @@ type Config struct {
 	// restart, set GetCertificate and GetClientCertificate.
 	//
 	// All nodes must have TLS, or none. The default is plain text. TLS does not apply to
-	// gossip; see GossipKeys.
+	// gossip, so beyond a loopback address a node creates a new cluster only with GossipKeys too,
+	// with a Discovery, or with the Secrets {"none"}.
 	TLS *tls.Config
 	// GossipKeys encrypts gossip and excludes nodes without a matching key. A key has 16, 24 or
 	// 32 bytes. The first key is used to encrypt, and all keys are tried to decrypt.

@@ -20,6 +20,9 @@ func (c *Config) checkRenamed() error {
 
 // mayCreate is Config.MayCreate with its default.
 func (c *Cluster) mayCreate() error {
+	if c.openGossip != nil {
+		return c.openGossip
+	}
 	if c.cfg.MayCreate != nil {
 		return c.cfg.MayCreate()
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/internal/secure"
 	"github.com/shoalmq/shoal/internal/base/secrets"
 	"github.com/shoalmq/shoal/internal/base/setting"
+	"github.com/shoalmq/shoal/internal/store/logdir"
 )
 
 // validateSecrets checks Config.Secrets.
@@ -43,6 +44,21 @@ func (c *Config) checkProtection() error {
 		"cluster that runs without one, set the secret %q, and then see docs/cluster.md",
 		c.BindIP, secrets.None)
 }
+
+// checkGossipProtection returns an error for a node with certificates whose gossip is open, unless
+// it has a cluster already, or Secrets says that it may be open. Such a node may join a running
+// cluster, which gets its first key only by a stop of all nodes, but must not create one.
+func (c *Config) checkGossipProtection() error {
+	if c.TLS == nil || !c.hasOpenGossip() || len(c.Secrets) > 0 || logdir.Has(c.Dir) {
+		return nil
+	}
+	return errors.New(setting.Sprintf(c.Logger, "this node creates no new cluster, because "+
+		"certificates do not protect gossip, and whoever reaches %s could take part in it; give "+
+		"all nodes the same {GossipKeys} from \"openssl rand -base64 32\", or {Secrets} in place of "+
+		"the certificates", c.BindIP))
+}
+
+func (c *Config) hasOpenGossip() bool { return c.Discovery == nil && len(c.GossipKeys) == 0 }
 
 // deriveKeys creates the keyring of a valid Config with Secrets.
 func (c *Cluster) deriveKeys() error {
@@ -135,14 +151,19 @@ func (c *Cluster) wrongSecret() string {
 // isOpen reports whether anybody on another machine can use the ports of this node. l is the
 // listener of one of them.
 func (c *Cluster) isOpen(l net.Listener) bool {
-	ip, err := netip.ParseAddr(c.cfg.BindIP)
-	if isInMemory(l) || err != nil || ip.IsLoopback() {
+	if !c.isReachable(l) {
 		return false
 	}
 	if c.keyring != nil {
 		return c.keyring.Keys().AcceptsPlain
 	}
-	return c.cfg.TLS == nil || c.cfg.Discovery == nil && len(c.cfg.GossipKeys) == 0
+	return c.cfg.TLS == nil || c.cfg.hasOpenGossip()
+}
+
+// isReachable reports whether other machines can reach a listener of this node.
+func (c *Cluster) isReachable(l net.Listener) bool {
+	ip, err := netip.ParseAddr(c.cfg.BindIP)
+	return !isInMemory(l) && err == nil && !ip.IsLoopback()
 }
 
 func isInMemory(l net.Listener) bool {

@@ -20,6 +20,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/internal/secure"
 	"github.com/shoalmq/shoal/internal/base/secrets"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 )
 
 var (
@@ -334,4 +335,39 @@ func TestOpenClusterWarns(t *testing.T) {
 			require.Equal(t, tc.open, strings.Contains(said.String(), "the cluster is open"))
 		})
 	}
+}
+
+func TestNewClusterWithCertificatesNeedsAGossipKey(t *testing.T) {
+	certificate := newAuthority(t).node("node.test")
+	dir := t.TempDir()
+	// run starts the only node, and waits up to limit until it serves.
+	run := func(limit time.Duration, change func(*Config)) (*Cluster, error) {
+		cfg := Config{
+			Name: "c01", BindIP: "192.0.2.1", AdvertiseIP: "127.0.0.1", Network: bindsLoopback{},
+			GossipPort: AnyPort, Dir: dir, Bootstrap: true, TLS: certificate,
+		}
+		change(&cfg)
+		c := New(cfg)
+		defer func() { require.NoError(t, c.Close()) }()
+		if err := c.Start(t.Context(), shoal.Node{Name: "c01"}, newMachine()); err != nil {
+			return c, err
+		}
+		if limit > 0 {
+			require.Eventually(t, c.Serving, limit, 10*time.Millisecond)
+		}
+		return c, nil
+	}
+	long := timelimit.Of(20 * time.Second)
+	_, err := run(long, func(*Config) {})
+	require.ErrorContains(t, err, "GossipKeys")
+
+	// This node may be the replacement of one in a running cluster, so it starts.
+	c, err := run(0, func(c *Config) { c.Bootstrap, c.ExpectNodes = false, 3 })
+	require.NoError(t, err)
+	require.ErrorContains(t, c.mayCreate(), "GossipKeys")
+
+	_, err = run(long, func(c *Config) { c.Secrets = []string{secrets.None} })
+	require.NoError(t, err)
+	_, err = run(long, func(*Config) {})
+	require.NoError(t, err, "the cluster exists")
 }

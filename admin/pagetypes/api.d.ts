@@ -194,7 +194,7 @@ declare namespace Api {
   }
   interface Caller {
     name: string;
-    role: "none" | "local" | "read" | "operate";
+    role: "none" | "read" | "operate";
     token_file?: string;
     users: boolean;
   }

@@ -36,6 +36,7 @@ type Principal struct {
 	Limits     *limits.Client
 	Realm      *Realm // may be nil
 	IsFindable bool   // see rights.Login
+	Standing   Standing
 	// Public is the shoal.Principal, for hooks. It is nil if only the name is known.
 	Public any
 }

@@ -45,3 +45,17 @@ func StoredPrincipal(stored string) *Principal {
 	realm, name, _ := strings.Cut(rest, "\x00")
 	return &Principal{Name: name, Realm: &Realm{Name: realm}}
 }
+
+// Standing is what the server knows of a client that no source of users has verified. It is the
+// zero value for all other clients.
+type Standing struct {
+	IsAnonymous bool
+	// IsGuest says that the client's listener also has users, and the client has not logged in.
+	IsGuest bool
+	// Owner is the StoredName under which the client owns its sessions in a Realm with AnySession.
+	// Clients with different owners cannot use each other's sessions. It may be empty.
+	Owner string
+}
+
+// IsLogin reports whether the Principal is a user whom the Authenticator has verified.
+func (p *Principal) IsLogin() bool { return p.Name != "" && !p.Standing.IsAnonymous }

@@ -13,9 +13,10 @@ import (
 
 // A session belongs to the principal that created it, for as long as that principal exists. When a
 // client asks for the ClientID of a deleted one, the broker ends the session, and the client gets
-// a new one.
+// a new one. The session of a guest yields to a login in the same way, because a guest can choose
+// any ClientID, and would otherwise lock its real owner out.
 
-// attachOrReplace is attach, but first ends the session if it belongs to a deleted user.
+// attachOrReplace is attach, but first ends the session of a deleted user or a guest.
 func (b *Broker) attachOrReplace(ctx context.Context, c *Conn, p *packets.Connect,
 	settings *ConnectSettings, assigned bool,
 ) error {
@@ -25,8 +26,8 @@ func (b *Broker) attachOrReplace(ctx context.Context, c *Conn, p *packets.Connec
 		return err
 	}
 	creator := b.creatorOf(p.ClientID)
-	switch inherited := c.principal.RealmOrNone().Inherits && creator.Name == c.principal.Name &&
-		access.StoredPrincipal(creator.Name).Realm == nil; {
+	switch inherited := c.principal.RealmOrNone().Inherits && creator.Known &&
+		creator.Name == c.principal.Name && access.StoredPrincipal(creator.Name).Realm == nil; {
 	case creator.Admits(own): // the session has ended meanwhile
 	case inherited && !p.CleanStart:
 		own.Name = creator.Name
@@ -34,6 +35,15 @@ func (b *Broker) attachOrReplace(ctx context.Context, c *Conn, p *packets.Connec
 		if err := b.endSessionOf(ctx, p.ClientID, creator); err != nil {
 			return err
 		}
+	case !creator.Known:
+		return &creatorRemains{"each certificate has its own sessions, and so have the clients " +
+			"without one; use another ClientID, or delete the session"}
+	case creator.Guest && c.principal.IsLogin():
+		if err := b.endSessionOf(ctx, p.ClientID, creator); err != nil {
+			return err
+		}
+		b.log.Info("the session of a guest was ended, because a user has its ClientID",
+			"client_id", p.ClientID, "user", c.principal.Name)
 	default:
 		owner := access.StoredPrincipal(creator.Name)
 		if remedy := b.access.WhyOwnerRemains(ctx, owner, c.principal.RealmOrNone()); remedy != "" {
@@ -73,7 +83,7 @@ func (b *Broker) endSessionOf(ctx context.Context, id string, creator fsm.Creato
 		}
 	}
 	if old != nil {
-		if !old.createdBy().Admits(creator) {
+		if now := old.createdBy(); !now.Admits(creator) || creator.Guest && !now.Guest {
 			return ErrOtherPrincipal
 		}
 		if _, err := b.CloseOldConn(ctx, old, true); err != nil {

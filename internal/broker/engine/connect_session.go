@@ -274,11 +274,7 @@ func (a *attachment) link() {
 // creatorAfter returns the creator of the session once a CONNECT is accepted. A session that
 // belongs to nobody gets the principal of that CONNECT. The caller holds s.mu.
 func (s *Session) creatorAfter(connecting fsm.Creator) fsm.Creator {
-	if first := s.creator.get(); first.Known {
-		connecting.Known = true
-		connecting.Name = first.Name
-	}
-	return connecting
+	return s.creator.get().ResumedBy(connecting)
 }
 
 // beginSending adds the CONNACK to the outbox, and lets the queue send behind it [MQTT-3.2.0-1].
@@ -458,9 +454,14 @@ func (c *Conn) setPrincipal(p *access.Principal) {
 // creator returns what a session records if the connection creates it.
 func (c *Conn) creator() fsm.Creator {
 	creator := fsm.Creator{Queue: c.principal.Limits.Queue(), Tenant: c.principal.Tenant}
-	if !c.b.cfg.AnyPrincipal && !c.principal.RealmOrNone().AnySession {
-		creator.Known = true
-		creator.Name = c.principal.StoredName()
+	hasLevel := c.b.cluster == nil || c.b.cluster.HasLevel(fsm.CreatorLevel)
+	switch p := c.principal; {
+	case c.b.cfg.AnyPrincipal:
+	case !p.RealmOrNone().AnySession:
+		creator.Known, creator.Name = true, p.StoredName()
+		creator.Guest = p.Standing.IsGuest && hasLevel
+	case hasLevel:
+		creator.Name = p.Standing.Owner
 	}
 	return creator
 }

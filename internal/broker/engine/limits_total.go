@@ -187,7 +187,7 @@ func (b *Broker) creatorOf(id string) (c fsm.Creator) {
 		c = s.createdBy()
 	}
 	if !c.Known && b.cluster != nil {
-		c = b.cluster.State().CreatorOf(id)
+		c = c.Or(b.cluster.State().CreatorOf(id))
 	}
 	return c
 }

@@ -52,11 +52,7 @@ func (cl *Cluster) beginRestore(in *FailoverSession) (old, s *Session) {
 	if in.Placement.Node != "" && s.epoch > in.Placement.MovedEpoch {
 		s.epoch-- // the client is just connecting, and has got nothing with its last claim
 	}
-	if in.Placement.Creator.Known {
-		s.setCreator(in.Placement.Creator)
-	} else {
-		s.setCreator(in.Stored.Creator())
-	}
+	s.setCreator(in.Placement.Creator.Or(in.Stored.Creator()))
 	s.fence = sessionkv.FenceOf(&in.Placement)
 	s.disconnectedAt = b.Nano()
 	return old, s

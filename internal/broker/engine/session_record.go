@@ -195,7 +195,7 @@ func (s *Session) code(c *codec.Coder, queue *core.Idle) {
 		s.sums.Code(c)
 	}
 	creator := s.creator.get()
-	c.Flags(&creator.Known)
+	c.Flags(&creator.Known, &creator.Guest)
 	c.Strings(&creator.Name, &creator.Tenant)
 	codec.Numbers(c, &creator.Queue.Messages, &creator.Queue.Bytes)
 	s.creator.set(creator)

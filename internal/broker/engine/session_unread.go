@@ -138,7 +138,7 @@ func (u *UnreadSession) Fill(in *FailoverSession) {
 		return // this node has been evicted
 	}
 	if !in.Placement.Creator.Known {
-		s.setCreator(in.Stored.Creator())
+		s.setCreator(in.Placement.Creator.Or(in.Stored.Creator()))
 	}
 	u.nothingRerouted = in.NothingRerouted
 	s.restoreContents(in)

@@ -16,7 +16,7 @@ type Error struct {
 // Caller says who has sent a request.
 type Caller struct {
 	Name      string `json:"name" doc:"name of the token or the user; empty without credentials"`
-	Role      string `json:"role" enum:"none local read operate" doc:"local may read what has no payloads"`
+	Role      string `json:"role" enum:"none read operate"`
 	Users     bool   `json:"users" doc:"whether users can log in with a password"`
 	TokenFile string `json:"token_file,omitempty" doc:"where the operator's token is; only told to the same machine"`
 }

@@ -45,7 +45,7 @@ func titleOf(b *inventory.Bridge) string {
 	return "bridge " + b.Name
 }
 
-// bridgeProblem describes a problem. inventory.WithoutReason depends on the form of the text.
+// bridgeProblem describes a problem.
 func bridgeProblem(node string, b *inventory.Bridge, lasted time.Duration) string {
 	who := titleOf(b)
 	if node != "" {

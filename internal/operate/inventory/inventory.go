@@ -8,7 +8,6 @@ package inventory
 
 import (
 	"context"
-	"strings"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/memory"
@@ -178,14 +177,6 @@ type Bridge struct {
 	OldestAge                    time.Duration
 	SetAside                     uint64
 	DeadLetters, DeadLetterBytes int
-}
-
-// WithoutReason reports whether one of shoal.ClusterStatus.Problems is that of a bridge, or of
-// the dead letters of a subscription. It returns the problem without the reason that these give.
-func WithoutReason(problem string) (short string, ofBridge bool) {
-	short, _, found := strings.Cut(problem, "): ")
-	ofBridge = strings.HasPrefix(problem, "bridge ") || strings.HasPrefix(problem, "subscription/")
-	return short + ")", found && ofBridge
 }
 
 // Setting is a key with its value in force, without secrets.

@@ -24,6 +24,8 @@ type access struct {
 	heir *userSource
 	// open says that no listener verifies its clients.
 	open bool
+	// verifiesCertificates says that a listener has a ca-cert.
+	verifiesCertificates bool
 	// nameless has the Principal that the anonymous clients without a name share, by admission.
 	nameless sync.Map
 }
@@ -43,6 +45,7 @@ func newAccess(l *config.Loaded, sockets systemdSockets, old *access, limiter *p
 	}
 	for _, p := range all {
 		a.entries[p.url] = p.entry
+		a.verifiesCertificates = a.verifiesCertificates || p.tls.CACert != ""
 	}
 	if len(sockets.others) > 0 {
 		if len(l.SourcesOf(nil)) == 0 {

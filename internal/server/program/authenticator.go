@@ -57,10 +57,8 @@ type admission struct {
 	mount     string        // of the listener
 	isLocal   bool          // see isLocal
 	principal *shoal.Principal
+	standing  standing
 }
-
-// IsAnonymous tells the broker that no source has verified the client.
-func (a *admission) IsAnonymous() bool { return !a.origin.Verifies() }
 
 // Unwrap returns the Principal that the source has returned.
 func (a *admission) Unwrap() *shoal.Principal { return a.principal }
@@ -197,9 +195,7 @@ func (au *authenticator) Authenticate(ctx context.Context, c *shoal.Credentials,
 
 // isLocal reports whether a listener without sources admits a client. A certificate that the
 // listener has verified counts as a login.
-func isLocal(c *shoal.Credentials) bool {
-	return c.Local || c.TLS != nil && len(c.TLS.VerifiedChains) > 0
-}
+func isLocal(c *shoal.Credentials) bool { return c.Local || certificateOf(c) != nil }
 
 // onlyLocal describes a listener without sources, with the remedy.
 const onlyLocal = "a listener without sources of users admits only clients on 127.0.0.1 or ::1, " +
@@ -219,8 +215,8 @@ func isUnavailable(err error) bool {
 func (a *access) admit(s *userSource, url string, p *shoal.Principal, c *shoal.Credentials,
 ) (*shoal.Principal, error) {
 	e := a.entries[url]
-	admitted := admission{s.origin, url, e.Tenant, e.MountPoint, isLocal(c), p}
-	isShared := p == nameless && !e.UserAsClientID
+	admitted := admission{s.origin, url, e.Tenant, e.MountPoint, isLocal(c), p, a.standingOf(s, e, c)}
+	isShared := p == nameless && !e.UserAsClientID && certificateOf(c) == nil
 	if isShared {
 		if shared, ok := a.nameless.Load(admitted); ok {
 			return shared.(*shoal.Principal), nil

@@ -130,6 +130,7 @@ func (a *App) adminConfig(cfg admin.Config) admin.Config {
 	cfg.Tokens = slices.Concat(i.tokens, i.own)
 	cfg.TokenFile = a.tokenFile
 	cfg.Token = a.MQTT.Info.Token
+	cfg.OpenComqttLists = a.Given("auth.way") || a.Given("storage-way") // the keys of comqtt
 	cfg.NoPage = !a.Dashboard
 	cfg.Logger, cfg.TempDir = a.Log, a.dir
 	if _, err := (redisUsers{a.auth}).store(); err == nil {

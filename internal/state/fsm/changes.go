@@ -449,7 +449,7 @@ func (s *State) change(p *Placement, d *decoder) {
 	if c.Meta != nil {
 		sess.shareCreator(p)
 	}
-	if !p.Creator.Known && sess.Creator().Known { // the session comes from a store
+	if sess.Creator().outranks(p.Creator) { // the session comes from a store
 		now := *p
 		now.Creator = sess.Creator()
 		s.setPlacement(id, &now)
@@ -496,7 +496,7 @@ func (sess *Session) applyMeta(m *Meta, epoch uint64) {
 		sess.claimed = 0
 		sess.DisconnectedAt = m.DisconnectedAt
 	}
-	if m.Creator.Known || !sess.Creator().Known {
+	if !sess.Creator().outranks(m.Creator) {
 		sess.SetCreator(m.Creator)
 	}
 }

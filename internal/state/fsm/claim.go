@@ -92,6 +92,7 @@ func (s *State) applyClaim(node string, r *codec.Reader, begins bool) any {
 		now.Creator = by
 	}
 	now.Creator.Queue = by.Queue
+	now.Creator.Guest = by.Guest && now.Creator.Known && (now.Creator.Guest || cleanStart)
 	begins = begins && old.Owner == "" && s.session(id) == nil
 	if begins {
 		now.Owner = node

@@ -73,9 +73,16 @@ func formatOfCommands(t *testing.T, f *formattest.File) {
 	}
 	received := changes.Received[310]
 	for _, sample := range []any{&members, &claim, &move, &received} {
-		formattest.Full(t, sample)
+		formattest.Full(t, sample, "Creator.Guest")
 	}
-	formattest.Full(t, changes, "Changes.Keep", // it excludes Over
+	for name, by := range map[string]Creator{
+		"a guest": {Known: true, Guest: true, Name: "name"}, "a certificate": {Name: "name"},
+	} {
+		committed := f.Bytes("creator, "+name, by.Append(nil))
+		require.Equal(t, by, ReadCreator(codec.NewReader(committed)))
+		require.Equal(t, by, ReadLastCreator(codec.NewReader(committed)))
+	}
+	formattest.Full(t, changes, "Creator.Guest", "Changes.Keep", // it excludes Over
 		"Changes.LastBroadcast") // see formatOfBroadcasts
 	var keeping Encoder
 	keeping.Add(&Changes{ClientID: "client", Forget: true, Keep: Range{312, 313}})
@@ -173,9 +180,10 @@ func sampleState(t *testing.T) *State {
 		dedup.Recipient{Kind: dedup.Session, Name: "client", Seq: 530})
 	s.Delivered.End("ended", dedup.Key{PacketID: 531, Will: 532}, 533)
 	for _, sample := range []any{s.placement("client"), &failure, &member, &s.store, &held} {
-		formattest.Full(t, sample, "Store.Mark") // see formatOfMark
+		formattest.Full(t, sample, "Creator.Guest", "Store.Mark") // see formatOfMark
 	}
 	formattest.Full(t, s.session("client"), "Session.version", "Session.ended", "Session.Epoch",
+		"Creator.Guest",                      // see formatOfCommands
 		"Subscriptions.set",                  // in place of Subscriptions.packed
 		"Session.served", "Session.servedAt", // they only matter until the node restarts
 		"Session.LastBroadcast", // see formatOfBroadcasts

@@ -229,12 +229,22 @@ func (s *State) setPlacement(clientID string, now *Placement) {
 
 // Creator is the Principal that created a session and owns it (MQTT 5.0, section 5.4.2). The zero
 // value means that the Principal is not known, and any may use the session.
+//
+// Where no users are verified, a Creator that is not Known may still have a Name, such as the
+// subject of a certificate. It keeps out only other such Creators, so the sessions stay usable when
+// the operator adds users. Such a Name and Guest need CreatorLevel.
 type Creator struct {
-	Known  bool
+	Known bool
+	// Guest says that only clients have used the session which could have logged in, and have not.
+	Guest  bool
 	Name   string
 	Tenant string // only nodes of format level 9 read it; the ClientID names the tenant
 	Queue  QueueLimits
 }
+
+// CreatorLevel is the format level from which a Creator may be a Guest, or have a Name without
+// being Known.
+const CreatorLevel = 11
 
 // QueueLimits are the limits for the queue of a session that the Authenticator has set at the last
 // CONNECT. 0 means the limit of the broker.
@@ -244,11 +254,44 @@ type QueueLimits struct{ Messages, Bytes uint64 }
 const (
 	isKnown = 1 << iota
 	hasQueueLimits
+	isGuest
 )
 
 // Admits reports whether another Principal may use the session.
 func (c Creator) Admits(other Creator) bool {
-	return !c.Known || !other.Known || c.Name == other.Name
+	return c.rank() != other.rank() || c.Name == other.Name
+}
+
+// rank is 0 for nobody, 1 for a Name that is not Known, and 2 for a Known one.
+func (c Creator) rank() int {
+	switch {
+	case c.Known:
+		return 2
+	case c.Name != "":
+		return 1
+	}
+	return 0
+}
+
+// outranks reports whether c replaces other as the owner of a session.
+func (c Creator) outranks(other Creator) bool { return c.rank() > other.rank() }
+
+// Or returns c, unless it is not Known and another record of the session says as much or more.
+func (c Creator) Or(other Creator) Creator {
+	if c.Known || c.outranks(other) {
+		return c
+	}
+	return other
+}
+
+// ResumedBy returns the Creator of a session after a client that it admits has resumed it. A
+// session that belongs to nobody goes to that client.
+func (c Creator) ResumedBy(client Creator) Creator {
+	if !client.outranks(c) {
+		client.Known, client.Name = c.Known, c.Name
+		client.Guest = client.Guest && c.Guest
+	}
+	return client
 }
 
 // Append appends c to a record.
@@ -256,6 +299,9 @@ func (c Creator) Append(b []byte) []byte {
 	var has byte
 	if c.Known {
 		has |= isKnown
+	}
+	if c.Guest {
+		has |= isGuest
 	}
 	if c.Queue != (QueueLimits{}) {
 		has |= hasQueueLimits
@@ -280,7 +326,9 @@ func (c Creator) clone() Creator {
 // readCreatorRef is ReadCreator with strings that refer to the record.
 func readCreatorRef(r *codec.Reader) Creator {
 	has := r.Byte()
-	c := Creator{Known: has&isKnown != 0, Name: r.StringRef(), Tenant: r.StringRef()}
+	c := Creator{
+		Known: has&isKnown != 0, Guest: has&isGuest != 0, Name: r.StringRef(), Tenant: r.StringRef(),
+	}
 	if has&hasQueueLimits != 0 {
 		c.Queue = QueueLimits{Messages: r.Uint(), Bytes: r.Uint()}
 	}
@@ -293,7 +341,7 @@ func ReadLastCreator(r *codec.Reader) (c Creator) {
 	var has byte
 	if r.More() {
 		has = r.Byte()
-		c.Known = has&isKnown != 0
+		c.Known, c.Guest = has&isKnown != 0, has&isGuest != 0
 		c.Name = r.String()
 	}
 	if r.More() {
