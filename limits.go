@@ -55,7 +55,8 @@ type Limits struct {
 	SessionExpiryMaximum uint32
 	// MessageExpiryMaximum is the longest Message Expiry Interval, in seconds. A message with a
 	// longer one, or with none, gets this one when it is published. That holds for MQTT 3, wills,
-	// retained messages, bridges and the program too, and in every queue. Default: no limit.
+	// retained messages, bridges and the program too, and in every queue. A stream keeps the
+	// publisher's own interval, because it has its own limits. Default: no limit.
 	MessageExpiryMaximum uint32
 	// QueuedMessages and QueuedBytes limit the queue of one client, which includes the messages
 	// in flight. WhenFull says what happens to a message that does not fit. An empty queue accepts

@@ -138,6 +138,9 @@ const webSocketHandler = "websocket-handler"
 // ("*.example.org") or for its scheme and host ("https://app.example.org"). If the page has
 // another port than 80 or 443, the pattern needs it as well ("*.example.org:8443").
 //
+// The pattern "null" admits a local HTML file, and "file://" one in a web view. Any site can send
+// the origin null from a sandboxed frame, so list it only if clients must log in, or for a test.
+//
 // By default, [Broker.WebSocketHandler] allows no further page, and the broker's own listeners
 // allow all pages. But on a listener with a loopback address, a page from another site needs a
 // login unless it is listed. Otherwise each site that you visit could use your broker.

@@ -9,6 +9,7 @@ import (
 	"os"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -352,6 +353,11 @@ func TestNewClusterWithCertificatesNeedsAGossipKey(t *testing.T) {
 		if err := c.Start(t.Context(), shoal.Node{Name: "c01"}, newMachine()); err != nil {
 			return c, err
 		}
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		wg.Go(func() { _ = c.Run(ctx, shoal.Node{Name: "c01"}, c.SetPeers) })
 		if limit > 0 {
 			require.Eventually(t, c.Serving, limit, 10*time.Millisecond)
 		}

@@ -185,3 +185,30 @@ func TestAStreamIsNoClient(t *testing.T) {
 		}
 	}, single, disks)
 }
+
+func TestOnlyThePublishersExpiryAppliesInAStream(t *testing.T) {
+	onAll(t, func(t *testing.T, s *system) {
+		s.config = limited(48*time.Hour, 0)
+		s.with(shoal.WithAnonymous(), shoal.WithLimits(shoal.Limits{MessageExpiryMaximum: 5}))
+		s.start()
+		away := s.connect(1, packets.V5, persistent("away"))
+		away.Subscribe(1, "devices/#")
+		away.Disconnect()
+		for node := range 3 {
+			for payload, expiry := range map[string]packets.Optional[uint32]{
+				"none": {}, "short": packets.Some(uint32(2)), "long": packets.Some(uint32(30)),
+			} {
+				m := shoal.Message{TopicName: "devices/1", Payload: []byte(payload), QoS: 1}
+				m.Properties.MessageExpiryInterval = expiry
+				require.NoError(t, s.broker(node).Publish(t.Context(), m))
+			}
+		}
+		time.Sleep(10 * time.Second)
+		require.ElementsMatch(t, []string{"none", "none", "none", "long", "long", "long"},
+			payloads(s.read(1, streams.Query{})))
+		s.connect(1, packets.V5, persistent("away")).ExpectNoMessage(time.Second)
+		time.Sleep(25 * time.Second)
+		s.restart()
+		require.Equal(t, []string{"none", "none", "none"}, payloads(s.read(2, streams.Query{})))
+	})
+}

@@ -262,7 +262,7 @@ func TestImageHasTheTagOfThisRelease(t *testing.T) {
 	require.NoError(t, err)
 	release := regexp.MustCompile(`(?m)^## (\S+)$`).FindStringSubmatch(string(changelog))[1]
 	for path, want := range map[string]string{
-		"helm/shoal/Chart.yaml": `appVersion: "` + release + `"`,
+		"helm/shoal/Chart.yaml": "version: " + release + ".0\nappVersion: \"" + release + `"`,
 		"kubernetes/shoal.yaml": "image: shoal:" + release + "\n",
 		"docker/Dockerfile":     "-t shoal:" + release + " ",
 		"../../docs/cluster.md": "-t shoal:" + release + " ",

@@ -52,6 +52,7 @@ func Parse(path string, data []byte) (*yaml.Node, error) {
 		case errors.Is(err, io.EOF):
 			if root != nil {
 				f.findAliases(root)
+				f.checkExpansion(root)
 				f.check(root)
 			}
 			return root, errors.Join(f.problems...)
@@ -177,6 +178,8 @@ func (f *file) check(n *yaml.Node) {
 	}
 	for i, child := range n.Content {
 		switch {
+		case n.Kind == yaml.SequenceNode && IsNull(child) && child.Value == "null":
+			f.wrong(child, "this entry of the list is empty; write 'null' if you mean the word")
 		case n.Kind == yaml.SequenceNode && IsNull(child) && f.behind(child) != "#":
 			f.wrong(child, "this entry of the list is empty; fill it in or remove it")
 		case n.Kind == yaml.MappingNode && i%2 == 1 && secretKey.MatchString(n.Content[i-1].Value):

@@ -96,7 +96,8 @@ func (b *Broker) deliver(batch *Batch, sub *Subscription, qos packets.QoS, rap b
 	if isCopy, taken := r.isCopy(sub, qos, share); isCopy {
 		return taken
 	}
-	if r.hasExpired() && (qos == 0 || sub.local != nil) { // the queue of a session checks it, too
+	// The queue of a session checks the expiry, too.
+	if r.hasExpired() && (sub.local != nil || qos == 0 && !sub.s.isStream()) {
 		return b.dropExpired(r, sub)
 	}
 	retain := r.packet.Retain && rap
@@ -183,7 +184,7 @@ func (b *Broker) deliverAcked(batch *Batch, sub *Subscription, qos packets.QoS, 
 ) bool {
 	r := &batch.routed
 	return sub.s.deliverQueued(batch, sub, &core.Entry{
-		Msg: r.Message(), QoS: qos, Retain: retain,
+		Msg: r.messageFor(sub.s), QoS: qos, Retain: retain,
 		SubIDs: ids, Share: share,
 	}, b.filterOf(sub))
 }

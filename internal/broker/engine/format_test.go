@@ -189,8 +189,9 @@ func formatOfForwarded(t *testing.T, f *formattest.File) {
 		target:     reroute.Target{FailoverIndex: 402, SentAt: 403, FirstBatch: 404, SeenBy: []string{"a", "b"}},
 		groupsOnly: true, fromEnded: true, sequenceFailed: true,
 		arrived: formattest.Timed().ArrivedAt(),
-	}, "g1", "g2"))
+	}, "g1", "g2"), "Forwarded.shortened")
 	plain := &packets.Publish{TopicName: "topic"}
+	check("forwarded message, shortened expiry", &Routed{packet: plain, expires: 405, shortened: 406})
 	check("forwarded message, groups only", &Routed{packet: plain, groupsOnly: true})
 	check("forwarded message, from an ended session", &Routed{packet: plain, fromEnded: true})
 	check("forwarded message, possibly delivered", &Routed{packet: plain, possiblyDelivered: true})

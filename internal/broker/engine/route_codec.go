@@ -23,7 +23,8 @@ type Forwarded struct {
 	Sequence   sequence.ID
 	publisher  string
 	expires    int64
-	arrived    int64 // see Routed
+	shortened  uint32 // see limitExpiry
+	arrived    int64  // see Routed
 	Groups     []string
 	reroute.Target
 	Origin *core.Origin
@@ -46,6 +47,7 @@ const (
 	forwardMayLinger         = 1 << 15
 	// The four bits from here say by how many milliseconds the linger is less than ack.MaxLinger.
 	forwardLingerShift = 16
+	forwardShortened   = 1 << 20 // see limitExpiry
 )
 
 // lingerOf returns the linger in the flags of a forwarded message.
@@ -84,6 +86,9 @@ func AppendForward(b []byte, r *Routed, groups []string) []byte {
 	if r.expires != 0 {
 		b = codec.AppendUint(b, uint64(r.expires))
 	}
+	if r.shortened != 0 {
+		b = codec.AppendUint(b, uint64(r.shortened))
+	}
 	if r.arrived != 0 {
 		b = record.AppendArrival(b, r.arrived)
 	}
@@ -113,6 +118,9 @@ func (r *Routed) forwardFlags() uint64 {
 	}
 	if r.expires != 0 {
 		flags |= forwardExpires
+	}
+	if r.shortened != 0 {
+		flags |= forwardShortened
 	}
 	if r.arrived != 0 {
 		flags |= forwardTimed
@@ -182,6 +190,9 @@ func (f *Forwarded) Read(rd *codec.Reader, now int64) {
 	if f.flags&forwardExpires != 0 {
 		f.expires = int64(rd.Uint())
 		interval = packets.Some(uint32((max(0, f.expires-now) + 999_999_999) / 1_000_000_000))
+	}
+	if f.flags&forwardShortened != 0 {
+		f.shortened = uint32(rd.Uint())
 	}
 	if f.flags&forwardTimed != 0 {
 		f.arrived = record.ReadArrival(rd)

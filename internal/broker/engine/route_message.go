@@ -26,7 +26,8 @@ type Routed struct {
 	sequence  sequence.ID // zero unless the nodes share a store
 	nano      int64
 	expires   int64
-	arrived   int64 // the time of arrival if the message is timed, and otherwise 0
+	shortened uint32 // see limitExpiry
+	arrived   int64  // the time of arrival if the message is timed, and otherwise 0
 
 	// deliveryQoS is the QoS that an interceptor has set, if it differs from that of the PUBLISH.
 	deliveryQoS packets.Optional[packets.QoS]
@@ -164,7 +165,7 @@ func (r *Routed) FromEnded() bool { return r.fromEnded }
 // begin prepares r for a new message. The caller must not change p until route has returned.
 func (r *Routed) begin(p *packets.Publish, publisher string, from *Session, batch *Batch) {
 	r.Reset()
-	batch.b.limits.LimitExpiry(p)
+	r.shortened = batch.b.limitExpiry(p)
 	r.packet = p
 	r.publisher = publisher
 	r.from = from
@@ -343,7 +344,7 @@ func (r *Routed) beginDecoded(f *Forwarded, nano int64) {
 	r.borrowed = true
 	r.nano = nano
 	r.id = f.ID
-	r.expires = f.expires
+	r.expires, r.shortened = f.expires, f.shortened
 	r.sequence = f.Sequence
 	r.durability = f.durability
 	r.origin = f.Origin

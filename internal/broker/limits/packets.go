@@ -2,6 +2,7 @@ package limits
 
 import (
 	"context"
+	"math"
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
@@ -115,14 +116,26 @@ func (s *Set) CheckPublish(p *packets.Publish, publisher string,
 	return nil, ""
 }
 
-// LimitExpiry applies Limits.MessageExpiryMaximum to a new message. The broker's own messages, such
-// as dead letters, have their own lifetimes.
-func (s *Set) LimitExpiry(p *packets.Publish) {
+// HadNoExpiry is the result of LimitExpiry for a message without a Message Expiry Interval.
+const HadNoExpiry = math.MaxUint32
+
+// LimitExpiry applies Limits.MessageExpiryMaximum to a new message, and returns by how many seconds
+// that has shortened its interval. The broker's own messages, such as dead letters, have their own
+// lifetimes.
+func (s *Set) LimitExpiry(p *packets.Publish) (shortened uint32) {
 	most := s.Load().MessageExpiryMaximum
-	if most > 0 && !reserved.IsServerTopic(p.TopicName) {
-		interval := &p.Properties.MessageExpiryInterval
-		*interval = packets.Some(min(interval.Or(most), most))
+	if most == 0 || reserved.IsServerTopic(p.TopicName) {
+		return 0
 	}
+	own, hasOwn := p.Properties.MessageExpiryInterval.Get()
+	if hasOwn && own <= most {
+		return 0
+	}
+	p.Properties.MessageExpiryInterval = packets.Some(most)
+	if !hasOwn {
+		return HadNoExpiry
+	}
+	return own - most
 }
 
 // Preview returns the size of a PUBLISH with a payload of n bytes and the most that is

@@ -204,3 +204,42 @@ func TestOlderLevels(t *testing.T) {
 	require.NoError(t, err)
 	require.Greater(t, level, slog.LevelError)
 }
+
+func TestVariablesOfComqttOverrideTheFile(t *testing.T) {
+	conf := []string{"-conf", file(t, "cluster: {node-name: a}\nmqtt: {tcp: ':1', ws: ':2'}\nredis: {options: {password: old}}\n")}
+	l := load(t, node, conf, "COMQTT_MQTT_TCP=:3", "COMQTT_MQTT_WS=", "COMQTT_REDIS_OPTIONS_PASSWORD=",
+		"COMQTT_CLUSTER_BIND_ADDR=127.0.0.2", "COMQTT_CLUSTER_RAFT_BOOTSTRAP=true", "COMQTT_STORAGE_WAY=3",
+		"COMQTT_REDIS_OPTIONS_ADDR=127.0.0.1:7", "COMQTT_CLUSTER_QUEUE_DEPTH=5")
+	require.Equal(t, ":3", l.MQTT.TCP)
+	require.Empty(t, l.MQTT.WS)
+	require.Empty(t, l.Redis.Options.Password)
+	require.Equal(t, "127.0.0.2", l.Cluster.BindAddr)
+	require.True(t, l.Cluster.RaftBootstrap)
+	require.Equal(t, "redis", l.Storage)
+	require.Equal(t, "COMQTT_MQTT_TCP", l.GivenBy("mqtt.tcp"))
+	require.Len(t, l.Dead, 1)
+	require.Equal(t, "COMQTT_CLUSTER_QUEUE_DEPTH", l.Dead[0].Key)
+
+	require.Equal(t, ":4", load(t, single, conf, "COMQTT_MQTT_TCP=:3", "SHOAL_MQTT_TCP=:4").MQTT.TCP)
+	require.Equal(t, ":5", load(t, single, append(conf, "-tcp=:5"), "COMQTT_MQTT_TCP=:3").MQTT.TCP)
+
+	_, err := config.Load(node, conf, []string{"COMQTT_CLUSTER_BIND_PORT=x"}, nil)
+	require.ErrorContains(t, err, "COMQTT_CLUSTER_BIND_PORT")
+	_, err = config.Load(single, conf, []string{"COMQTT_AUTH_WAY="}, nil)
+	require.ErrorContains(t, err, "COMQTT_AUTH_WAY", "it would admit everybody")
+}
+
+func TestVariablesOfComqttAreNeverIgnoredSilently(t *testing.T) {
+	conf := []string{"-conf", file(t, "cluster: {node-name: a}\n")}
+	l := load(t, single, conf, "COMQTT_MQTT_TPC=:3")
+	require.Contains(t, strings.Join(l.Notes, "\n"), "did you mean COMQTT_MQTT_TCP?")
+	l = load(t, single, nil, "COMQTT_MQTT_TCP=:3")
+	require.Equal(t, ":1883", l.MQTT.TCP)
+	require.Contains(t, strings.Join(l.Notes, "\n"), "COMQTT_MQTT_TCP has no effect without a file")
+
+	// Kubernetes sets these for the Services comqtt and comqtt-cluster-raft.
+	l = load(t, node, conf, "COMQTT_PORT=tcp://10.0.0.1:1883", "COMQTT_SERVICE_HOST=10.0.0.1",
+		"COMQTT_SERVICE_PORT=1883", "COMQTT_SERVICE_PORT_MQTT=1883", "COMQTT_PORT_1883_TCP_ADDR=10.0.0.1",
+		"COMQTT_CLUSTER_RAFT_PORT=tcp://10.0.0.2:8946")
+	require.Equal(t, load(t, node, conf).Notes, l.Notes)
+}

@@ -214,7 +214,7 @@ type Limits struct {
 	WriteTimeout         time.Duration `key:"write-timeout" empty:"allowed" doc:"time after which a connection is closed if the client reads nothing (default: 30s, or one and a half times the Keep Alive if that is longer)"`
 	StickyTimeout        time.Duration `key:"sticky-timeout" empty:"allowed" doc:"time after which a standby replaces the active member of a sticky group that has messages and acknowledges none; the status warns after half of it (default: 30s)"`
 	KeepAliveMaximum     uint16        `key:"keep-alive-maximum" empty:"refused" is:"seconds" doc:"maximum Keep Alive in seconds"`
-	MessageExpiryMaximum uint32        `key:"message-expiry-maximum" empty:"refused" is:"seconds" doc:"maximum Message Expiry Interval in seconds; messages without one get it too, also retained ones"`
+	MessageExpiryMaximum uint32        `key:"message-expiry-maximum" empty:"refused" is:"seconds" doc:"maximum Message Expiry Interval in seconds; messages without one get it too, also retained ones, but not in a stream"`
 	Subscriptions        int           `key:"subscriptions" empty:"allowed" doc:"maximum number of subscriptions of a session"`
 	Connections          int           `key:"connections" empty:"refused" doc:"maximum number of connections to this node"`
 	FileReserve          int           `key:"file-reserve" empty:"allowed" doc:"number of file descriptors that are kept from clients, for stores and other nodes (default: 64 and an eighth of ulimit -n, at most 4096)"`

@@ -102,7 +102,7 @@ func (l *Loaded) load(given map[string]string, environ []string) error {
 	if err := l.readFile(env); err != nil {
 		return err
 	}
-	if err := l.readEnvironment(env); err != nil {
+	if err := errors.Join(l.readComqttEnvironment(env), l.readEnvironment(env)); err != nil {
 		return err
 	}
 	if err := l.applyFlags(given); err != nil {
@@ -195,14 +195,19 @@ func (l *Loaded) readEnvironment(env map[string]string) error {
 		}
 		if strings.HasPrefix(name, "SHOAL_") && !strings.HasPrefix(name,
 			"SHOAL_TEST_") && name != "SHOAL_REQUIRE_SERVERS" && !known[name] {
-			message := fmt.Sprintf("environment variable %s belongs to no key", name)
-			if best := nearest(name, slices.Collect(maps.Keys(known))); best != "" {
-				message += "; did you mean " + best + "?"
-			}
-			l.Notes = append(l.Notes, message)
+			why := belongsToNoKey(name, slices.Collect(maps.Keys(known)))
+			l.Notes = append(l.Notes, "environment variable "+name+" "+why)
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// belongsToNoKey returns the rest of a sentence about a variable that is not among the known ones.
+func belongsToNoKey(name string, known []string) string {
+	if best := nearest(name, known); best != "" {
+		return "belongs to no key; did you mean " + best + "?"
+	}
+	return "belongs to no key"
 }
 
 // override sets a key to the text of origin, which is an environment variable or a flag.

@@ -2,8 +2,11 @@ package mosquittoconf
 
 import (
 	"cmp"
+	"net/url"
 	"slices"
 	"strings"
+
+	"github.com/shoalmq/shoal/internal/base/ipnet"
 )
 
 // oneValue begins the remarks on a directive of listeners that Shoal has for the whole broker.
@@ -46,7 +49,7 @@ var literalOrigin = strings.NewReplacer(`\`, `\\`, "[", `\[`, "*", `\*`, "?", `\
 func (c *converter) convertOrigins(listeners []*section) {
 	var lists [][]string
 	var first *line
-	for _, s := range listeners {
+	for i, s := range listeners {
 		if s.peek("protocol").word() != "websockets" {
 			continue
 		}
@@ -54,6 +57,12 @@ func (c *converter) convertOrigins(listeners []*section) {
 		for _, l := range s.all("websockets_origin") {
 			origins = append(origins, literalOrigin.Replace(l.value))
 			first = cmp.Or(first, l)
+		}
+		u, err := url.Parse(c.settings.Listeners[i].Address)
+		if len(origins) == 0 && err == nil && ipnet.IsLoopback(u.Host) {
+			c.note(s.head, "on a loopback address, a web page from another site needs a login, also "+
+				"your own page behind a proxy; list that page in mqtt.ws-origins, or let the proxy "+
+				"add X-Forwarded-For")
 		}
 		slices.Sort(origins)
 		lists = append(lists, origins)

@@ -131,6 +131,9 @@ func (a *App) check(create Create) error {
 	if _, err := a.tryCreate(create, &warnings); err != nil {
 		return err
 	}
+	if err := checkDataPlaces(a.Loaded); err != nil {
+		return err
+	}
 	notes := a.leftBehind(a.Data())
 	switch err := a.checkIgnored(context.Background(), a.Data()); {
 	case err != nil && !a.Program.Cluster:

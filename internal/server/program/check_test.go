@@ -219,3 +219,37 @@ func TestCheckNamesTheKeyForTheExpiryOfMessages(t *testing.T) {
 	l.Limits.MessageExpiryMaximum = 60
 	require.EqualValues(t, 60, limits(l).MessageExpiryMaximum)
 }
+
+func TestCheckFindsDataThatCannotBeCreated(t *testing.T) {
+	for _, key := range []string{"data-dir: %s", "storage-path: %s", "cluster: {node-name: a, raft-bootstrap: true, raft-dir: %s}"} {
+		status, said := check(t, fmt.Sprintf(key, "file/below"), "file", "")
+		assert.NotZero(t, status, key)
+		assert.Contains(t, said, "cannot be created", key)
+
+		dir := t.TempDir()
+		status, said = check(t, fmt.Sprintf(key, filepath.Join(dir, "new", "below")))
+		assert.Zero(t, status, said)
+		left, err := os.ReadDir(dir)
+		require.NoError(t, err)
+		assert.Empty(t, left, "-check writes nothing")
+	}
+	status, said := check(t, "", "data", "a file in the place of the default")
+	assert.NotZero(t, status)
+	assert.Contains(t, said, "-data-dir")
+	status, said = check(t, "storage: memory", "data", "")
+	assert.Zero(t, status, said)
+}
+
+func TestCheckLimitsExpandedAliases(t *testing.T) {
+	rules := func(actions, copies int) string {
+		return "storage: memory\nrules:\n- &r {name: r, filters: [a], actions: [&a {topic: b}" +
+			strings.Repeat(", *a", actions) + "]}\n" + strings.Repeat("- *r\n", copies)
+	}
+	for _, conf := range []string{rules(200, 200), "rules: &a [*a]"} {
+		status, said := check(t, conf)
+		assert.NotZero(t, status)
+		assert.Regexp(t, `shoal.yml:\d+:\d+: .*aliases`, fmt.Sprintf("%.300s", said))
+	}
+	status, said := check(t, rules(3, 0))
+	assert.Zero(t, status, said)
+}

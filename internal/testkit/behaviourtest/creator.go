@@ -3,10 +3,12 @@ package behaviourtest
 import (
 	stdcontext "context"
 	"strings"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -19,6 +21,8 @@ func creatorCases() []Case {
 		{Name: "belonging/over with the session", Options: byUserName, run: belongsUntilItsEnd},
 		{Name: "belonging/any principal", Options: byAnyUserName, run: belongsToAny},
 		{Name: "belonging/realms", Options: byRealm, run: belongsToItsRealm},
+		{Name: "belonging/certificates", Options: byStanding, run: belongsToACertificate},
+		{Name: "belonging/guests", Options: byStanding, run: belongsToAGuestUntilALogin},
 		{Name: "belonging/nobody is known", run: belongsToNobody},
 	}
 }
@@ -149,4 +153,53 @@ func belongsToItsRealm(c *context) {
 			user.Close()
 		}
 	}
+}
+
+// unverified is an Authenticator that gives clients the standing which the server would: "guest"
+// and "anonymous" as beside users, and "owner NAME" as for a certificate on a server without users.
+// Other User Names are logins.
+type unverified access.Standing
+
+func (u unverified) Standing() access.Standing { return access.Standing(u) }
+
+func (unverified) Authenticate(_ stdcontext.Context, c *shoal.Credentials) (*shoal.Principal, error) {
+	owner, hasOwner := strings.CutPrefix(c.UserName, "owner ")
+	switch {
+	case hasOwner:
+		return &shoal.Principal{
+			Realm: &shoal.Realm{AnySession: true}, Data: unverified{IsAnonymous: true, Owner: owner},
+		}, nil
+	case c.UserName == "guest", c.UserName == "anonymous":
+		return &shoal.Principal{Data: unverified{IsAnonymous: true, IsGuest: c.UserName == "guest"}}, nil
+	}
+	return &shoal.Principal{Name: c.UserName}, nil
+}
+
+func byStanding() []shoal.Option { return []shoal.Option{shoal.WithAuthenticator(unverified{})} }
+
+// takeTurns connects with one ClientID as each user, each time on the next node.
+// A step is "USER: new", "USER: resumed" or "USER: refused".
+func takeTurns(c *context, id string, steps ...string) {
+	for i, step := range steps {
+		user, want, _ := strings.Cut(step, ": ")
+		client := c.dial(i%3, packets.V5)
+		ack := client.TryConnect(as(user, persistent(id, false)))
+		require.Equal(c, want == "refused", ack.ReasonCode == packets.NotAuthorized, "%s, %s", id, step)
+		require.Equal(c, want == "resumed", ack.SessionPresent, "%s, %s", id, step)
+		client.Close()
+		c.pass(100 * time.Millisecond)
+	}
+}
+
+func belongsToACertificate(c *context) {
+	takeTurns(c, "new", "owner a: new", "owner b: refused", "owner a: resumed", "owner b: refused")
+	takeTurns(c, "old", "owner : new", "owner a: resumed", "owner b: refused", "owner : resumed",
+		"owner b: refused")
+	takeTurns(c, "users are added", "owner a: new", "ann: resumed", "bob: refused", "ann: resumed")
+}
+
+func belongsToAGuestUntilALogin(c *context) {
+	takeTurns(c, "door", "guest: new", "guest: resumed", "ann: new", "guest: refused", "bob: refused")
+	takeTurns(c, "back end", "anonymous: new", "guest: resumed", "ann: refused")
+	takeTurns(c, "adopted", "guest: new", "anonymous: resumed", "ann: refused")
 }

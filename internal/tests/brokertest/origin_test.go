@@ -98,6 +98,14 @@ func TestPagesOfOtherSitesAreNotOnThisMachine(t *testing.T) {
 	page := wsRequest{origin: "https://a.example", agent: browser}
 	listed := listening(shoal.WithAuthenticator(shoalauth.Local()), shoal.WithWebSocketOrigins("a.example"))
 	require.True(t, page.succeeds(t, listed))
+	for _, origin := range []string{"null", "file://"} {
+		file := wsRequest{origin: origin, agent: browser}
+		files := listening(shoal.WithAnonymous(), shoal.WithWebSocketOrigins(origin))
+		require.True(t, file.succeeds(t, files), origin)
+		require.False(t, page.succeeds(t, files), origin)
+		require.False(t, wsRequest{origin: "http://null", agent: browser}.succeeds(t, files), origin)
+		require.False(t, file.succeeds(t, listed), origin)
+	}
 	users := listening(shoal.WithAuthenticator(annOrNobody{}))
 	require.False(t, page.succeeds(t, users), "without a login")
 	page.user = "ann"

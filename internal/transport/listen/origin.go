@@ -13,9 +13,16 @@ import (
 // A browser lets each web page open a WebSocket to any address, also to the loopback address, and
 // with the cookies of that address. Only the header Origin tells which page it is.
 
+// hostless has what browsers send as the Origin of a local file. Such a pattern matches only that
+// text.
+var hostless = []string{"null", "file://"}
+
 // CheckOrigins returns an error if a pattern is invalid, or cannot match the Origin of any page.
 func CheckOrigins(patterns []string) error {
 	for _, p := range patterns {
+		if slices.Contains(hostless, p) {
+			continue
+		}
 		if _, err := path.Match(strings.ToLower(p), "host"); err != nil || p == "" {
 			return fmt.Errorf("%q is no pattern of path.Match, such as \"*.example.org\"", p)
 		}
@@ -63,6 +70,9 @@ func pageOf(r *http.Request, patterns []string) *page {
 		origin: origin, isBrowser: isBrowser,
 		isOwn: isFrom(r.Host) || isFrom(r.Header.Get("X-Forwarded-Host")),
 		isListed: slices.ContainsFunc(patterns, func(pattern string) bool {
+			if slices.Contains(hostless, pattern) {
+				return pattern == header
+			}
 			return matchesOrigin(pattern, origin)
 		}),
 	}
