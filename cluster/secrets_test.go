@@ -350,14 +350,16 @@ func TestNewClusterWithCertificatesNeedsAGossipKey(t *testing.T) {
 		change(&cfg)
 		c := New(cfg)
 		defer func() { require.NoError(t, c.Close()) }()
-		if err := c.Start(t.Context(), shoal.Node{Name: "c01"}, newMachine()); err != nil {
+		self, err := c.Self()
+		require.NoError(t, err)
+		if err := c.Start(t.Context(), self, newMachine()); err != nil {
 			return c, err
 		}
 		var wg sync.WaitGroup
 		defer wg.Wait()
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		wg.Go(func() { _ = c.Run(ctx, shoal.Node{Name: "c01"}, c.SetPeers) })
+		wg.Go(func() { _ = c.Run(ctx, self, c.SetPeers) })
 		if limit > 0 {
 			require.Eventually(t, c.Serving, limit, 10*time.Millisecond)
 		}

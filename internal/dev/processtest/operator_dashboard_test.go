@@ -192,9 +192,12 @@ func TestLoggingInToTheDashboard(t *testing.T) {
 	longtest.Only(t, "a browser")
 	t.Parallel()
 	b := newBrowser(t)
-	open := start(t)
+	const reader = "only-for-reading-the-lists"
+	open := start(t, "-conf", write(t, "shoal.yml", "mqtt: {info: {token: "+reader+"}}"))
 	open.Await(t, started)
 	b.do(chromedp.Navigate("http://" + open.http))
+	b.see(".login", "operator.token")
+	b.fill("token", reader+"\r")
 	b.see(".health .good", "A single broker")
 	b.open("Bans")
 	b.click("button", "Add a ban")

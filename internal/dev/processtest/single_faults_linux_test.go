@@ -73,7 +73,7 @@ func TestBrokerComesBackAfterAFailedWrite(t *testing.T) {
 	require.True(t, notReady, advice)
 	require.Contains(t, advice, "file too large")
 	p.Await(t, advice)
-	require.Contains(t, probeAnswer(t, info, "/api/v2/status"), advice)
+	require.Contains(t, probeAnswer(t, info, "/api/v2/status"), `"problems":["the details need a token"]`)
 	require.Equal(t, "200 ok", probeAnswer(t, info, "/livez"))
 
 	mend()
