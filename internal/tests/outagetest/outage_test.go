@@ -182,6 +182,7 @@ func (c *client) connect() packets.ReasonCode {
 	if c.conn == nil && c.id == "backend" {
 		conn.Subscribe(1, "out/#")
 	}
+	require.NoError(t, link.SetWriteDeadline(time.Time{})) // that of the last packet
 	ended := make(chan struct{})
 	c.conn, c.ended = conn, ended
 	go func() {
