@@ -422,3 +422,40 @@ func TestOldestMessagesGoAmongEqualQueues(t *testing.T) {
 		})
 	}
 }
+
+// MQTT 3 gets no reason codes, so its publishers wait. The bridge is slower than they are.
+func TestPublishersOfAFullTenantTakeTurnsOnAllNodes(t *testing.T) {
+	onOneAndThree(t, func(t *testing.T, start func(setup) *world) {
+		s := newSink(ofAllTenants)
+		w := start(withSink(s))
+		w.limit("acme", tenants.Limits{QueuedBytes: 20 << 10})
+		const messages = 300
+		var devices []*mqtttest.Client
+		for node := range 3 {
+			c := mqtttest.New(t, w.dial(node), packets.V311)
+			c.Timeout = time.Minute
+			c.Connect(&packets.Connect{
+				ClientID: fmt.Sprint("device", node), CleanStart: true, UserName: packets.Some("ann"), Password: []byte("acme"),
+			})
+			devices = append(devices, c)
+		}
+		for i := range messages {
+			for node, c := range devices {
+				payload := fmt.Sprint(node, "-", i, strings.Repeat(".", 860))
+				c.PublishAsync(&packets.Publish{QoS: 1, TopicName: "flood", Payload: []byte(payload)})
+			}
+			time.Sleep(100 * time.Millisecond)
+		}
+		for range 2 * messages {
+			s.up <- struct{}{}
+			time.Sleep(20 * time.Millisecond)
+		}
+		for node, c := range devices {
+			for i := range messages / 10 {
+				_, err := c.Read(time.Millisecond)
+				require.NoError(t, err, "node %d has had only %d messages accepted", node, i)
+			}
+		}
+		require.Equal(t, 3*messages, s.open())
+	})
+}
