@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
@@ -429,33 +430,33 @@ func TestPublishersOfAFullTenantTakeTurnsOnAllNodes(t *testing.T) {
 		s := newSink(ofAllTenants)
 		w := start(withSink(s))
 		w.limit("acme", tenants.Limits{QueuedBytes: 20 << 10})
-		const messages = 300
-		var devices []*mqtttest.Client
+		var accepted [3]atomic.Int32
+		var isOver atomic.Bool
+		var devices sync.WaitGroup
 		for node := range 3 {
 			c := mqtttest.New(t, w.dial(node), packets.V311)
 			c.Timeout = time.Minute
 			c.Connect(&packets.Connect{
 				ClientID: fmt.Sprint("device", node), CleanStart: true, UserName: packets.Some("ann"), Password: []byte("acme"),
 			})
-			devices = append(devices, c)
+			devices.Go(func() {
+				for i := 0; !isOver.Load(); i++ {
+					accepted[node].Add(int32(burst(c, fmt.Sprint(node, "-", i, "-"), 5)))
+					time.Sleep(time.Millisecond)
+				}
+			})
 		}
-		for i := range messages {
-			for node, c := range devices {
-				payload := fmt.Sprint(node, "-", i, strings.Repeat(".", 860))
-				c.PublishAsync(&packets.Publish{QoS: 1, TopicName: "flood", Payload: []byte(payload)})
-			}
-			time.Sleep(100 * time.Millisecond)
-		}
-		for range 2 * messages {
+		const taken = 600
+		for range taken {
 			s.up <- struct{}{}
 			time.Sleep(20 * time.Millisecond)
 		}
-		for node, c := range devices {
-			for i := range messages / 10 {
-				_, err := c.Read(time.Millisecond)
-				require.NoError(t, err, "node %d has had only %d messages accepted", node, i)
-			}
+		isOver.Store(true)
+		for node := range 3 {
+			assert.Greater(t, int(accepted[node].Load()), taken/20, "node %d", node)
 		}
-		require.Equal(t, 3*messages, s.open())
+		delivered := s.open()
+		devices.Wait()
+		require.EqualValues(t, accepted[0].Load()+accepted[1].Load()+accepted[2].Load(), delivered)
 	})
 }
