@@ -453,7 +453,7 @@ func TestPublishersOfAFullTenantTakeTurnsOnAllNodes(t *testing.T) {
 		}
 		isOver.Store(true)
 		for node := range 3 {
-			assert.Greater(t, int(accepted[node].Load()), taken/20, "node %d", node)
+			assert.Greater(t, int(accepted[node].Load()), taken/6, "node %d", node)
 		}
 		delivered := s.open()
 		devices.Wait()

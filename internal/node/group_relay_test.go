@@ -522,7 +522,8 @@ func TestMessageThatIsRelayedWhileQueuesAreFull(t *testing.T) {
 				require.InDelta(t, c.takes, time.Since(began), float64(2*engine.RelayInterval))
 				if c.takes == 0 && c.y == relayFull {
 					slices.Sort(asked)
-					require.Equal(t, []string{"x", "x", "y", "y"}, asked, "once more as the last resort")
+					require.Equal(t, []string{"x", "x", "x", "y", "y", "y"}, asked,
+						"once more as the last resort, and once to tell the members of the loss")
 				}
 				n.cancel()
 			})

@@ -160,6 +160,7 @@ func (c *Conn) publish(batch *Batch, m *publication) *connEnd {
 			return end
 		}
 	}
+	ownExpiry := p.Properties.MessageExpiryInterval
 	batch.routed.begin(p, c.clientID, c.s, batch)
 	batch.routed.deliveryQoS = m.deliveryQoS
 	if m.size > limits.DefaultLogLimit {
@@ -168,6 +169,7 @@ func (c *Conn) publish(batch *Batch, m *publication) *connEnd {
 		}
 	}
 	if r := b.lackOfSpace(batch); r != nil {
+		p.Properties.MessageExpiryInterval = ownExpiry // begin applies the limit again at the release
 		return c.refuseOrHold(batch, m, r)
 	}
 	if m.heldSince != 0 {

@@ -347,7 +347,7 @@ func (h *heldMessages) Obstacle() (why health.Cause, isBlocked bool) {
 		return undecided, true
 	case b.limits.LacksMemoryFor(m.packet, m.omitted, c.clientID):
 		return health.Cause{Limit: health.Memory}, true
-	case m.tenant != nil && m.tenant.RefusesPublishers():
+	case m.tenant != nil && m.tenant.KeepsPublishersWaiting():
 		return health.OfAccount(m.tenant), true
 	case !m.isPrepared:
 		return why, false

@@ -35,6 +35,7 @@ func (q Queues) Plus(other Queues) Queues {
 type Share struct {
 	Limit     int64
 	Elsewhere Queues
+	Reported  Queues // those of this node, as the others know them
 	// Report gets the name of the tenant, if it has room, when this node has more than ReportAt.
 	ReportAt int64
 	Report   chan<- string
@@ -209,10 +210,19 @@ func (a *Account) Repay(n int64) { a.borrowed.Add(-min(n, a.borrowed.Load())) }
 // RefusesPublishers reports whether the tenant has so much waiting that it may publish no more.
 func (a *Account) RefusesPublishers() bool {
 	s := a.share.Load()
-	if s == nil {
-		return false
-	}
-	q := a.Queues().Plus(s.Elsewhere)
+	return s != nil && s.refusesWith(a.Queues())
+}
+
+// KeepsPublishersWaiting is RefusesPublishers for those that were refused before. They go on only
+// when the other nodes have been told of the free space too, since the publishers on the node with
+// the queue would otherwise take all of it.
+func (a *Account) KeepsPublishersWaiting() bool {
+	s := a.share.Load()
+	return s != nil && (s.refusesWith(a.Queues()) || s.refusesWith(s.Reported))
+}
+
+func (s *Share) refusesWith(here Queues) bool {
+	q := here.Plus(s.Elsewhere)
 	return q.Full || q.Bytes >= s.Limit && q.Waiting >= q.Longest
 }
 

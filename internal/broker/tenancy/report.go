@@ -132,6 +132,7 @@ func (l *Limiter) shareQueues(t *tenant) {
 		share.Elsewhere = share.Elsewhere.Plus(r.queues)
 	}
 	if l.cluster != nil {
+		share.Reported = t.reported.queues
 		share.ReportAt = t.reported.queues.Bytes + limit/queueSteps
 	}
 	t.account.ShareQueues(share)
