@@ -82,8 +82,9 @@ func TestRecordFailover(t *testing.T) {
 				device.Subscribe(1, "fleet/all", "fleet/"+deviceName(i))
 				device.Disconnect()
 			}
-			for i := range 20 { // each successor restores some of these first, and logs that
-				r.brokers.connect(t, 2, fmt.Sprint("connected-", i), false, nil).Subscribe(1, "none")
+			for i := range 20 { // each successor restores members of groups first, and logs that
+				member := r.brokers.connect(t, 2, fmt.Sprint("connected-", i), false, nil)
+				member.Subscribe(1, "$share/members/none")
 			}
 			backend := r.brokers.visitor(t, 0, "backend")
 			require.Equal(t, packets.Success, backend.Publish(1, "fleet/all", "before"))
