@@ -149,6 +149,10 @@ func (s dataSet) start(t *testing.T, dir string) (r running) {
 	if s.store == "redis" {
 		r.redis = testservers.Redis(t, "--dir", dir, "--appendonly", "no")
 	}
+	if s.store == "redis" && *record != "" { // without an append-only file, queues stay in memory
+		_, err := r.redis.Redis("CONFIG", "SET", "appendonly", "yes")
+		require.NoError(t, err)
+	}
 	options := func(node int) []shoal.Option {
 		opts := []shoal.Option{shoal.WithAnonymous()}
 		if s.access != nil {
@@ -213,6 +217,8 @@ func (s dataSet) end(t *testing.T, r running, dir string) {
 		require.NoError(t, r.brokers[0].Shutdown(t.Context()))
 	}
 	if r.redis != nil {
+		_, err := r.redis.Redis("CONFIG", "SET", "appendonly", "no")
+		require.NoError(t, errors.Join(err, os.RemoveAll(filepath.Join(dir, "appendonlydir"))))
 		answer, err := r.redis.Redis("SAVE")
 		require.NoError(t, err)
 		require.Equal(t, "+OK", answer)
