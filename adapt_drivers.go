@@ -21,6 +21,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/guard"
 	"github.com/shoalmq/shoal/internal/base/secrets"
 	"github.com/shoalmq/shoal/internal/base/wrapped"
+	"github.com/shoalmq/shoal/internal/broker/backlog"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/node"
@@ -372,6 +373,9 @@ type stateMachineAdapter struct {
 
 // UseSpool and the other methods of node.Spooler are for package cluster alone.
 func (a stateMachineAdapter) UseSpool(store Storage, damaged func(error)) error {
+	if file, ok := store.(backlog.RoomFile); ok {
+		a.UseRoomFile(file)
+	}
 	return a.Spooler.UseSpool(adaptStorage(store, a.log), damaged)
 }
 

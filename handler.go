@@ -71,9 +71,9 @@ import (
 // # Changing or removing it
 //
 // New filters apply when the node with the session has them. A waiting message that no running
-// version matches becomes a dead letter. After a subscription is renamed or removed, its session
-// goes on collecting messages, and the status warns until [Broker.DeleteConsumer] deletes
-// "subscription/NAME".
+// version matches becomes a dead letter. After a subscription is renamed or removed on all nodes,
+// its session goes on collecting messages, but drops them when it is full and no longer slows
+// publishers down. The status warns until [Broker.DeleteConsumer] deletes "subscription/NAME".
 func WithSubscription(name string, filters []string,
 	handle func(ctx context.Context, m Message) error, opts ...HandlerOption,
 ) Option {

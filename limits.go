@@ -64,11 +64,16 @@ type Limits struct {
 	//
 	// For a queue in memory, the defaults are 100,000 messages and 64 MiB, or MaximumPacketSize if
 	// that is larger. By default, a queue in a store has no limit of messages, and grows to a third
-	// of the room that is still free there, or to 1 GiB if the store does not tell. While its
-	// client is connected, publishers are slowed down at the same size as for a queue in memory.
+	// of the room that is still free there, or to 1 GiB if the store does not tell. When the
+	// store is short of space, it may still grow to an equal share, and offline clients that have
+	// more lose their oldest messages. While its client is connected, publishers are slowed down at
+	// the same size as for a queue in memory.
 	QueuedMessages int
 	QueuedBytes    int
 	WhenFull       QueuePolicy
+	// ClientQueuesOnly applies QueuedMessages and QueuedBytes only to clients. The queues of
+	// bridges, message rules and durable subscriptions then keep the defaults.
+	ClientQueuesOnly bool
 	// OutboxBytes and QoS0Bytes limit the data that waits to be written to a connection. Above
 	// OutboxBytes, QoS 1 and 2 messages stay in the client's queue. Above QoS0Bytes, QoS 0
 	// messages are dropped. Defaults 256 KiB and 4 MiB.
@@ -425,7 +430,8 @@ func (c *config) whyNoBacklogLimit() string {
 
 // WithBacklogLimit limits the size of the queued messages that are on disk and not in memory: in a
 // [PagedStorage], or in the directory of a node, which has those of the whole cluster. Messages
-// count as for Limits.QueuedBytes, once for each session. The default, 0, is no limit.
+// count as for Limits.QueuedBytes, once for each session. Messages that were stored once for many
+// offline clients count as one queue. The default, 0, is no limit.
 //
 // At the limit, a message of QoS 1 or 2 for a persistent session that is away or behind is refused
 // as by a full queue of [WithRefuseWhenFull], and no subscriber gets it.

@@ -44,9 +44,6 @@ func WithFreeSpace(bytes int64) Option { return func(o *options) { o.freeSpace =
 // Space implements faults.Small.
 func (h *head) Space() int64 { return cmp.Or(h.plate.freeSpace, math.MaxInt64) }
 
-// FreeMemory implements shoal.MemoryTeller.
-func (h *sharedHandle) FreeMemory() int64 { return cmp.Or(h.freeSpace, math.MaxInt64) }
-
 // plate is the disk of a node. It remains the same when the node restarts.
 type plate struct {
 	freeSpace int64 // see WithFreeSpace; it never changes

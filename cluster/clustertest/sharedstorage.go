@@ -1,9 +1,11 @@
 package clustertest
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -32,6 +34,7 @@ type SharedStorage struct {
 	full   error       // the result of every write, unless it is nil
 	paged  bool        // see Page
 	filled bool        // see Fill
+	memory int64       // see LimitMemory
 	passed int         // see Scanned
 	lost   func() bool // decides whether a blocked write is lost; see Crash
 	// gate blocks all calls until it is closed. It is nil if calls are not blocked.
@@ -97,6 +100,14 @@ func (s *SharedStorage) Fill(full bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.filled = full
+}
+
+// LimitMemory gives the storage a size, as maxmemory does in Redis. The nodes are told how much of
+// it the keys and values leave free. Writes beyond it still succeed; see [SharedStorage.Fill].
+func (s *SharedStorage) LimitMemory(bytes int64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.memory = bytes
 }
 
 // Scanned returns how many entries of sessions all calls of Scan have passed so far.
@@ -256,6 +267,22 @@ func (h *sharedHandle) Full(context.Context) bool {
 	h.s.mu.Lock()
 	defer h.s.mu.Unlock()
 	return h.s.filled
+}
+
+// FreeMemory implements shoal.MemoryTeller.
+func (h *sharedHandle) FreeMemory() int64 {
+	h.s.mu.Lock()
+	defer h.s.mu.Unlock()
+	if h.s.memory == 0 {
+		return cmp.Or(h.freeSpace, math.MaxInt64)
+	}
+	free := h.s.memory
+	for _, space := range h.s.serverOf(h.node).spaces {
+		for key, value := range space {
+			free -= int64(len(key) + len(value))
+		}
+	}
+	return max(0, free)
 }
 
 // Runs implements shoal.RunTeller.

@@ -10,6 +10,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/backlog"
 	"github.com/shoalmq/shoal/internal/store/kv"
 )
 
@@ -22,7 +23,8 @@ import (
 // fill up, which stops nobody but the witness.
 
 const (
-	// roomRequest has the room of the sender's disk in bytes, 0 if there is none.
+	// roomRequest has the room of the sender's disk in bytes, 0 if there is none. From format level
+	// 11 on, the result of backlog.Limit.OwnRoom follows, which earlier releases ignore.
 	roomRequest = "room"
 	// littleRoom is more than a cluster fills between two checks of a large disk.
 	littleRoom   = 2 << 30
@@ -49,6 +51,7 @@ type disks struct {
 
 type diskLimit struct {
 	room, bytes int64
+	forQueues   int64 // see backlog.Limit.OwnRoom; only for other nodes
 	until       time.Time
 }
 
@@ -62,7 +65,8 @@ func (n *clusterNode) watchDisks() {
 		if n.disks.own != nil {
 			room = max(0, n.disks.own.Room(n.Context()))
 		}
-		n.limitBacklog(n.Name(), room)
+		n.limitBacklog(n.Name(), room, math.MaxInt64)
+		forQueues := n.b.Backlog().OwnRoom()
 		if room < littleRoom && n.IsWitness() && n.ServersAreMajority() {
 			room = math.MaxInt64
 		}
@@ -76,12 +80,13 @@ func (n *clusterNode) watchDisks() {
 			pause = roomInterval
 		}
 		if min(room, had) < littleRoom {
+			report := codec.AppendUint(codec.AppendUint(nil, uint64(room)), uint64(forQueues))
 			for _, node := range n.OtherMembers() {
 				asking.Go(func() {
 					ctx, cancel := context.WithTimeout(n.Context(), time.Second)
 					defer cancel()
 					// After an error, the next report takes its place.
-					_, _ = n.Ask(ctx, node, roomRequest, codec.AppendUint(nil, uint64(room)))
+					_, _ = n.Ask(ctx, node, roomRequest, report)
 				})
 			}
 		}
@@ -110,44 +115,53 @@ func (n *clusterNode) awaitDiskCheck(pause time.Duration, room int64) bool {
 
 func (n *clusterNode) hearRoom(_ context.Context, from string, request []byte) ([]byte, error) {
 	r := codec.NewReader(request)
-	room := r.Uint()
+	room, forQueues := r.Uint(), uint64(math.MaxInt64)
+	if r.More() {
+		forQueues = min(r.Uint(), forQueues)
+	}
 	if r.Err() == nil {
-		n.limitBacklog(from, int64(min(room, littleRoom)))
+		n.limitBacklog(from, int64(min(room, littleRoom)), int64(forQueues))
 	}
 	return nil, r.Err()
 }
 
 // limitBacklog records the room of a node's disk, and applies the limit of the smallest one.
-func (n *clusterNode) limitBacklog(node string, room int64) {
+func (n *clusterNode) limitBacklog(node string, room, forQueues int64) {
 	bytes, _ := n.b.Backlog().Bytes()
 	n.disks.mu.Lock()
 	defer n.disks.mu.Unlock()
-	least, free := n.disks.record(node, node == n.Name(), room, bytes)
+	report := diskLimit{room: room, forQueues: forQueues}
+	least, all := n.disks.record(node, node == n.Name(), report, bytes)
 	n.b.Backlog().SetDiskLimit(least.bytes)
-	n.b.Backlog().SetDiskRoom(free)
+	n.b.Backlog().SetDisks(all)
 	if n.spool != nil {
 		n.spool.SetRoom(least.room)
 	}
 }
 
-// record returns the limit of the smallest disk with little room, and the least room that is known.
+// record returns the limit of the smallest disk with little room, and what is known of all disks.
 // bytes is the size of the backlog. The caller holds d.mu.
-func (d *disks) record(node string, isOwn bool, room, bytes int64) (least diskLimit, free int64) {
+func (d *disks) record(node string, isOwn bool, report diskLimit, bytes int64,
+) (least diskLimit, all backlog.Disks) {
 	now := time.Now()
 	if d.limits == nil {
 		d.limits = make(map[string]diskLimit)
 		d.ownRoom = math.MaxInt64 // another node may report before the first check
 	}
 	if isOwn {
-		d.ownRoom = room
+		d.ownRoom = report.room
 	}
 	// Without a backlog there is nothing to limit, however full the disk is.
-	d.limits[node] = diskLimit{room, max(1, bytes+room/bytesPerByte), now.Add(roomValid)}
+	report.bytes, report.until = max(1, bytes+report.room/bytesPerByte), now.Add(roomValid)
+	d.limits[node] = report
 	maps.DeleteFunc(d.limits, func(_ string, l diskLimit) bool {
 		return l.room >= littleRoom || now.After(l.until)
 	})
 	least = diskLimit{room: math.MaxInt64}
+	all = backlog.Disks{Free: d.ownRoom, RoomElsewhere: math.MaxInt64}
 	for _, l := range d.limits {
+		all.RoomElsewhere = min(all.RoomElsewhere, l.forQueues)
+		all.IsAnyFull = all.IsAnyFull || l.room == 0
 		if least.bytes == 0 || l.bytes < least.bytes {
 			least = l
 		}
@@ -155,5 +169,5 @@ func (d *disks) record(node string, isOwn bool, room, bytes int64) (least diskLi
 	if least.room == 0 {
 		least.bytes = metrics.NoRoom
 	}
-	return least, min(d.ownRoom, least.room)
+	return least, all
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/backlog"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
@@ -22,12 +23,16 @@ import (
 type Spooler interface {
 	UseSpool(store kv.Storage, damaged func(error)) error
 	ExpandSnapshot(snapshot *bufio.Reader) (growth int64, write func(io.Writer) error)
+	UseRoomFile(backlog.RoomFile)
 	SnapshotStored()
 	WantsSnapshot() bool
 	SpooledBytes() int64
 }
 
 var _ Spooler = (*stateMachine)(nil)
+
+// UseRoomFile implements Spooler.
+func (sm *stateMachine) UseRoomFile(f backlog.RoomFile) { sm.b.UseRoomFile(f) }
 
 // UseSpool implements Spooler.
 func (sm *stateMachine) UseSpool(store kv.Storage, damaged func(error)) (err error) {

@@ -28,7 +28,13 @@ const Max = 255
 // Own returns the range that this program supports: the level of the release before it, and its
 // own. It reads the log and the snapshots of all earlier levels too, but writes none of them.
 //
-// Code that needs the newest level asks membership.Member.HasLevel. Level 11 adds nothing yet.
+// Code that needs the newest level asks membership.Member.HasLevel. Level 11 adds:
+//
+//   - The nodes ask each other for their long queues, and shorten them; see package backlog.
+//   - A store or a node keeps the space for its queues over a restart; see backlog.RoomFile.
+//   - The session of a declared subscription is marked; see engine.DeclaredExpiry.
+//   - A cluster stores the runs of its shared store; see package lease.
+//   - The lock of a service has a session of its own; see package services.
 func Own() Range { return Range{Oldest: release.OldestLevel, Newest: release.FormatLevel} }
 
 // Override is an optional interface of a cluster's Network, for tests of upgrades in which a

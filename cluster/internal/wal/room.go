@@ -4,7 +4,9 @@ import (
 	"context"
 	"fmt"
 	"io/fs"
+	"os"
 	"path/filepath"
+	"strconv"
 
 	"github.com/shoalmq/shoal/cluster/internal/faults"
 	"github.com/shoalmq/shoal/internal/store/kv/diskspace"
@@ -28,6 +30,24 @@ func (b *Backlog) Room(context.Context) int64 {
 		return min(b.store.Room(), small.Space())
 	}
 	return b.store.Room()
+}
+
+// roomFile has the space that the queues may still use, in decimal digits. The node can do without
+// it, so it is not synced, and a damaged one counts as missing.
+const roomFile = "room"
+
+func (b *Backlog) roomPath() string { return filepath.Join(filepath.Dir(b.path), roomFile) }
+
+// LoadRoom implements backlog.RoomFile.
+func (b *Backlog) LoadRoom(context.Context) (int64, error) {
+	text, _ := os.ReadFile(b.roomPath())
+	bytes, _ := strconv.ParseInt(string(text), 10, 64)
+	return bytes, nil
+}
+
+// SaveRoom implements backlog.RoomFile.
+func (b *Backlog) SaveRoom(_ context.Context, bytes int64) error {
+	return os.WriteFile(b.roomPath(), strconv.AppendInt(nil, bytes, 10), 0o600)
 }
 
 // size returns the bytes of the backlog's files.

@@ -24,9 +24,9 @@ type Store interface {
 	// Pages reports whether the queues of absent clients leave memory.
 	Pages() bool
 	// IsReplicated reports whether this node's disk has the backlogs of all nodes. ReplicatedBytes
-	// is their size.
+	// is their size, and the part of it that sessions have taken from the fan-out log.
 	IsReplicated() bool
-	ReplicatedBytes() int64
+	ReplicatedBytes() (bytes, listed int64)
 	// QueuedBytes returns the size of all queues of this node, in memory or not.
 	QueuedBytes() int64
 }
@@ -34,26 +34,44 @@ type Store interface {
 // Limit has the size of a node's backlog, and its limits. Its methods may be called concurrently.
 type Limit struct {
 	store Store
-	most  int64        // the limit of the program, or 0
-	paged atomic.Int64 // the cost of the paged entries of this node's sessions
+	most  int64 // the limit of the program, or 0
+	// paged is the cost of the paged entries of this node's sessions, and listed the part that
+	// they have taken from the fan-out log.
+	paged, listed atomic.Int64
 	// shortAt is the limit while a disk has little room, and otherwise 0.
-	shortAt     atomic.Int64
-	freeOnDisks atomic.Pointer[int64] // see SetDiskRoom
-	room        quota.Room
+	shortAt      atomic.Int64
+	disks        atomic.Pointer[Disks]
+	ofOtherNodes atomic.Int64 // the size of their queues in a shared store
+	room         quota.Room
+	sharing
 }
 
 // New returns the Limit of an empty backlog. most is the limit of the program, or 0.
-func New(store Store, most int64) *Limit { return &Limit{store: store, most: most} }
+func New(store Store, most int64) *Limit {
+	l := &Limit{store: store, most: most}
+	l.due = make(chan struct{}, 1)
+	return l
+}
 
 // AddPaged counts entries that have left memory, or with a negative size those that are back.
-func (l *Limit) AddPaged(bytes int) { l.paged.Add(int64(bytes)) }
+// listed is the part of bytes that is from the fan-out log.
+func (l *Limit) AddPaged(bytes, listed int) {
+	l.paged.Add(int64(bytes))
+	l.listed.Add(int64(listed))
+}
 
 // Bytes returns the size of the queued messages that are not in memory, and the limit for
 // it, 0 if there is none.
+//
+// What sessions have taken from the fan-out log counts as one queue, as in Store.QueuedBytes. A
+// restore gives each session its own entries for these messages, and must not fill the backlog.
 func (l *Limit) Bytes() (bytes, limit int64) {
-	bytes = l.paged.Load()
+	bytes, listed := l.paged.Load(), l.listed.Load()
 	if l.store.IsReplicated() {
-		bytes = l.store.ReplicatedBytes()
+		bytes, listed = l.store.ReplicatedBytes()
+	}
+	if listed > 0 {
+		bytes = max(bytes-listed, min(bytes, l.store.QueuedBytes()))
 	}
 	if short := l.shortAt.Load(); short > 0 {
 		return bytes, min(short, cmp.Or(l.most, math.MaxInt64))

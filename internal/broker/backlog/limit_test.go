@@ -1,6 +1,7 @@
 package backlog
 
 import (
+	"math"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -14,23 +15,23 @@ type disks struct {
 	bytes        int64
 }
 
-func (*disks) Writer() *kv.Writer       { return nil }
-func (*disks) IsSharded() bool          { return false }
-func (*disks) Pages() bool              { return true }
-func (d *disks) IsReplicated() bool     { return d.isReplicated }
-func (d *disks) ReplicatedBytes() int64 { return d.bytes }
-func (d *disks) QueuedBytes() int64     { return d.bytes }
+func (*disks) Writer() *kv.Writer              { return nil }
+func (*disks) IsSharded() bool                 { return false }
+func (*disks) Pages() bool                     { return true }
+func (d *disks) IsReplicated() bool            { return d.isReplicated }
+func (d *disks) ReplicatedBytes() (_, _ int64) { return d.bytes, 0 }
+func (d *disks) QueuedBytes() int64            { return d.bytes }
 
 func TestHandlersHaveAReserveUnlessADiskIsFull(t *testing.T) {
 	l := New(new(disks), 1000)
-	l.AddPaged(999)
+	l.AddPaged(999, 0)
 	require.False(t, l.IsReached())
-	l.AddPaged(1)
+	l.AddPaged(1, 0)
 	require.True(t, l.IsReached())
 	require.True(t, l.HasReserve(1))
 	l.SetDiskLimit(900)
 	require.False(t, l.HasReserve(1))
-	l.AddPaged(-101)
+	l.AddPaged(-101, 0)
 	require.False(t, l.IsReached())
 }
 
@@ -38,9 +39,12 @@ func TestQueueHasAThirdOfTheFreeRoom(t *testing.T) {
 	require.Equal(t, 10<<20, New(new(disks), 30<<20).QueueRoom())
 	require.Equal(t, LeastRoom, New(new(disks), 1000).QueueRoom())
 
-	l := New(&disks{isReplicated: true, bytes: 6 << 20}, 30<<20)
-	require.Greater(t, l.QueueRoom(), 30<<20, "before the first look at the disks")
-	l = New(&disks{isReplicated: true, bytes: 6 << 20}, 30<<20)
-	l.SetDiskRoom(1 << 30)
-	require.Equal(t, 8<<20, l.QueueRoom())
+	l := New(&disks{isReplicated: true, bytes: 6 << 20}, 0)
+	l.room.Resume(0, 6<<20)
+	require.Equal(t, unlimited, l.QueueRoom(), "before the first look at the disks")
+	l.SetDisks(Disks{Free: notToldYet, RoomElsewhere: math.MaxInt64})
+	require.Equal(t, unlimited, l.QueueRoom())
+	l.SetDisks(Disks{Free: 1 << 40, RoomElsewhere: 30 << 20})
+	require.Equal(t, 10<<20, l.QueueRoom())
+	require.Equal(t, 8<<20, New(&disks{isReplicated: true, bytes: 6 << 20}, 30<<20).QueueRoom())
 }

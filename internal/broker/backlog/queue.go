@@ -2,8 +2,9 @@ package backlog
 
 import "math"
 
-// By default, a stored queue is limited by its store. It may grow until it has a third of the room
-// that is still free. One queue so takes a quarter of the room, and no number of queues takes all.
+// By default, a stored queue is limited by its store. It may grow until it has a third of the space
+// that is still free. One queue so takes a quarter of the space, and no number of queues takes all.
+// A queue that comes late may still grow to an equal share; see share.go.
 
 const (
 	freeRoomShare = 3
@@ -12,6 +13,10 @@ const (
 	LeastRoom = 64 << 10
 	// unknownRoom is the size of a queue in a store that does not tell its room.
 	unknownRoom = 1 << 30
+	// unlimited leaves package session room to multiply a limit.
+	unlimited = math.MaxInt / 4
+	// notToldYet is the least value by which a store says that it has not measured its space yet.
+	notToldYet = math.MaxInt64 / 2
 )
 
 // QueueRoom implements core.RoomTeller.
@@ -19,47 +24,81 @@ func (l *Limit) QueueRoom() int {
 	if !l.store.Pages() {
 		return 0
 	}
-	switch free, isKnown := l.freeRoom(); {
-	case !isKnown:
-		return min(unknownRoom, math.MaxInt/4)
-	case free <= 0: // a full store refuses messages, so no queue has to drop one
-		return math.MaxInt / 4
+	switch space := l.space(); {
+	case !space.isKnown:
+		return min(unknownRoom, unlimited)
+	case space.isFull: // a full store refuses messages, so no queue has to drop one
+		return unlimited
+	case space.room >= notToldYet: // no queue is cut short before the first look at the store
+		return unlimited
 	default:
-		room := l.room.Follow(free, l.allQueuedBytes)
-		return int(min(max(LeastRoom, room/freeRoomShare), math.MaxInt/4))
+		return int(min(max(LeastRoom, space.room/freeRoomShare, l.shareAt(space.room)), unlimited))
 	}
+}
+
+// space says by how many bytes the backlog may still grow.
+type space struct {
+	// inStore does not fall when another program fills the store; see quota.Room. room is inStore
+	// within the limit of the application, and the room on the disks of the other nodes.
+	inStore, room   int64
+	isKnown, isFull bool
+}
+
+// space takes no lock.
+func (l *Limit) space() space {
+	free, isKnown := l.freeInStore()
+	s := space{inStore: math.MaxInt64, isKnown: isKnown, isFull: isKnown && free <= 0}
+	if isKnown && free < notToldYet {
+		s.inStore = l.room.Follow(max(0, free), l.allQueuedBytes)
+	}
+	s.room = s.inStore
+	if d := l.disks.Load(); d != nil {
+		s.room, s.isFull = min(s.room, d.RoomElsewhere), s.isFull || d.IsAnyFull
+	}
+	if l.most > 0 {
+		bytes, _ := l.Bytes()
+		s.room = max(0, min(s.room, l.most-bytes))
+		s.isKnown, s.isFull = true, s.isFull || bytes >= l.most
+	}
+	return s
+}
+
+func (l *Limit) freeInStore() (bytes int64, isKnown bool) {
+	if l.store.IsReplicated() {
+		if d := l.disks.Load(); d != nil {
+			return d.Free, true
+		}
+		return math.MaxInt64, true
+	}
+	if w := l.store.Writer(); w != nil {
+		return w.Free()
+	}
+	return 0, false
 }
 
 // allQueuedBytes returns about the size of the queues that are in the store of this node.
 func (l *Limit) allQueuedBytes() int64 {
 	backlog, _ := l.Bytes()
-	return max(backlog, l.store.QueuedBytes())
+	return max(backlog, l.store.QueuedBytes()) + l.ofOtherNodes.Load()
 }
 
-// freeRoom returns by how many bytes the backlog may still grow. It takes no lock.
-func (l *Limit) freeRoom() (bytes int64, isKnown bool) {
-	if l.store.IsReplicated() {
-		if free := l.freeOnDisks.Load(); free != nil {
-			return *free, true
-		}
-		return math.MaxInt64, true // no queue is cut short before the first look at the disk
-	}
-	if w := l.store.Writer(); w != nil {
-		bytes, isKnown = w.Free()
-	}
-	if limit := l.most; limit > 0 {
-		if left := limit - l.paged.Load(); !isKnown || left < bytes {
-			return left, true
-		}
-	}
-	return bytes, isKnown
+// Disks describes the disks of a cluster whose nodes all have the backlog. Each node tells for its
+// own disk whether the queues or another program have taken the space.
+type Disks struct {
+	Free          int64 // on this node's disk
+	RoomElsewhere int64 // the least result of OwnRoom on the other nodes
+	IsAnyFull     bool
 }
 
-// SetDiskRoom tells a node with a disk how many bytes are free on the smallest disk that it knows.
-func (l *Limit) SetDiskRoom(free int64) {
-	if limit := l.most; limit > 0 {
-		bytes, _ := l.Bytes()
-		free = min(free, limit-bytes)
+// SetDisks is called whenever a disk was measured.
+func (l *Limit) SetDisks(d Disks) { l.disks.Store(&d) }
+
+// OwnRoom returns the space that the queues may still use on this node's disk, math.MaxInt64 if
+// that is not known yet.
+func (l *Limit) OwnRoom() int64 {
+	s := l.space()
+	if s.room < notToldYet {
+		l.shareAt(s.room) // a review saves the room, also on a node without queues
 	}
-	l.freeOnDisks.Store(&free)
+	return s.inStore
 }

@@ -305,6 +305,9 @@ func (s *Session) ImportExpiry(expiry uint32) {
 		s.expiry = expiry
 		s.LogMeta()
 		s.startExpiry(max(s.remainingExpiry(), 0))
+		if s.own != nil {
+			s.reviewOwn()
+		}
 	}
 }
 

@@ -108,6 +108,7 @@ type Broker struct {
 	backlog        *backlog.Limit
 	lagging        atomic.Pointer[storedFilters]
 	longQueues     longQueues
+	space          spaceSharing
 	cluster        *Cluster  // nil without a cluster
 	storeRefusedAt sync.Map  // a time.Time for each *kv.Writer; see mayStillFailElsewhere
 	sys            *sys.Tree // nil if the $SYS tree is turned off
@@ -239,6 +240,7 @@ func New(cfg Config) *Broker {
 	b.waiting = backpressure.New(func(run func(context.Context)) { b.wg.Go(func() { run(b.life) }) })
 	b.memory = memory.New(cfg.MemoryLimit)
 	b.backlog = backlog.New((*backlogStore)(b), cfg.BacklogLimit)
+	b.space.init(b)
 	b.durability = cfg.Durabilities.ForListener("")
 	b.connLimits = admission.NewConnectionLimiter(&b.cfg.ConnectionLimits)
 	b.SetRateLimits(cfg.RateLimits)
@@ -348,6 +350,8 @@ func (b *Broker) start(ctx context.Context) error {
 		b.wg.Go(func() { b.events.Run(b.life) })
 	}
 	b.wg.Go(b.repayDebts)
+	b.wg.Go(b.space.run)
+	b.wg.Go(b.watchDeclared)
 	b.wg.Go(b.letSessionsSleep)
 	b.wg.Go(b.runTimers)
 	b.wg.Go(b.countLosses)

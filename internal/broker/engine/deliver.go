@@ -494,6 +494,7 @@ func (s *Session) take(batch *Batch, sub *Subscription, e *core.Entry, filter st
 	}
 	if s.stores(e) {
 		r.storeFor(s)
+		s.noteGrowth(e.Msg.Cost())
 	}
 	s.timeQueued(batch.nano)
 	if s.replays != nil && e.Share == "" {

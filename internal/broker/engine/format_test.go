@@ -12,6 +12,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/broker/access"
+	"github.com/shoalmq/shoal/internal/broker/backlog"
 	"github.com/shoalmq/shoal/internal/broker/reroute"
 	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/state/broadcast"
@@ -34,6 +35,13 @@ func TestFormat(t *testing.T) {
 			byte(ack.DurabilityDefault), byte(ack.DurabilityMemory), byte(ack.DurabilityQuorum),
 			byte(ack.DurabilityFsync),
 		})
+		f.Text("requests about space", surveyRequest+", "+shortenRequest)
+		long := backlog.Queue{ClientID: "client", Bytes: 1001, OfflineFor: 1002}
+		survey := backlog.Survey{Long: []backlog.Queue{long}, Bytes: 1003, TakenBack: 1004}
+		read, err := readSurvey(f.Bytes("long queues", appendSurvey(nil, survey)), "")
+		require.NoError(t, err)
+		require.Equal(t, survey, read)
+		f.Bytes("expiry of a declared subscription", codec.AppendUint(nil, DeclaredExpiry))
 		formatOfSession(t, f)
 		formatOfWill(t, f)
 		formatOfForwarded(t, f)

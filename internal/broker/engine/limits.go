@@ -31,6 +31,7 @@ func (b *Broker) Limits() limits.Limits { return b.limits.Load().Limits }
 func (b *Broker) SetLimits(l limits.Limits) {
 	b.limits.Replace(l)
 	b.reviewProtected()
+	b.reviewOwnQueues()
 }
 
 // SetTotalLimits replaces the limits of all sessions together.

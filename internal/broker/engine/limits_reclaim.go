@@ -182,34 +182,53 @@ func (b *Broker) dropperFor(why health.Cause) quota.DropFunc {
 	}
 }
 
-// dropUnsent drops unsent messages until they have some bytes together, and returns their bytes.
-// It begins with those in memory, and then with the oldest in the store. It drops only entries with
-// the given value of Listed.
+// dropUnsent drops unsent messages of a client at a limit that it shares with others, and returns
+// their bytes. It drops only entries with the given value of Listed.
 func (b *Broker) dropUnsent(ctx context.Context, id string, bytes int64, listed bool,
 	why health.Cause,
 ) int64 {
-	var dropped int64
-	w := &sweeps.Sweep{Kind: sweeps.Ordered, Reason: metrics.DropBrokerFull, Cause: why}
-	w.Wanted = func() bool { return dropped < bytes }
-	w.Decide = func(e *core.Entry) sweeps.Fate {
-		if dropped >= bytes || e.Listed != listed || !e.IsDroppable() {
-			return sweeps.Keep
-		}
-		dropped += int64(e.Msg.Cost())
-		return sweeps.Drop
-	}
 	s := b.sessions.Wake(id).lockLive()
 	if s == nil {
 		return 0
 	}
 	defer s.mu.Unlock()
+	return s.dropUnsent(ctx, unsentDrop{
+		bytes: bytes, listed: listed, reason: metrics.DropBrokerFull, why: why,
+	})
+}
+
+// unsentDrop says which messages Session.dropUnsent drops, and why.
+type unsentDrop struct {
+	bytes  int64
+	listed bool // the value of Listed that the entries have
+	reason metrics.DropReason
+	why    health.Cause
+	// while, unless it is nil, is called with the session's lock. The drop ends when it is false.
+	while func() bool
+}
+
+// dropUnsent drops unsent messages until they have some bytes together, and returns their bytes.
+// It starts with those in memory, and then with the oldest in the store. The caller holds s.mu,
+// which dropUnsent releases meanwhile.
+func (s *Session) dropUnsent(ctx context.Context, d unsentDrop) (dropped int64) {
 	if !s.mayDrop() {
 		return 0
 	}
-	s.dropInMemory(why, func(e *core.Entry) bool { return w.Decide(e) == sweeps.Drop })
-	if dropped < bytes {
-		_ = s.awaitSweep(ctx, w) // the next round makes up for what is missing
-		bytes = 0                // ends the sweep, if it still runs
+	wanted := func() bool { return dropped < d.bytes && (d.while == nil || d.while()) }
+	decide := func(e *core.Entry) sweeps.Fate {
+		if !wanted() || e.Listed != d.listed || !e.IsDroppable() {
+			return sweeps.Keep
+		}
+		dropped += int64(e.Msg.Cost())
+		return sweeps.Drop
+	}
+	s.sweepMemory(&sweeps.Sweep{Reason: d.reason, Cause: d.why, Decide: decide})
+	if wanted() {
+		// After an error, the next round makes up for what is missing.
+		_ = s.awaitSweep(ctx, &sweeps.Sweep{
+			Kind: sweeps.Ordered, Reason: d.reason, Cause: d.why, Wanted: wanted, Decide: decide,
+		})
+		d.bytes = 0 // ends the sweep, if it still runs
 	}
 	return dropped
 }
@@ -221,8 +240,12 @@ func (s *Session) mayDrop() bool {
 
 // dropInMemory drops the entries in memory that choose selects. The caller holds s.mu.
 func (s *Session) dropInMemory(why health.Cause, choose func(*core.Entry) bool) {
-	w := &sweeps.Sweep{Reason: metrics.DropBrokerFull, Cause: why}
-	w.Decide = sweeps.If(choose, sweeps.Drop)
+	s.sweepMemory(&sweeps.Sweep{
+		Reason: metrics.DropBrokerFull, Cause: why, Decide: sweeps.If(choose, sweeps.Drop),
+	})
+}
+
+func (s *Session) sweepMemory(w *sweeps.Sweep) {
 	s.carryOut(w, w.ChooseInMemory(&s.queue)) // none is redelivered
 	s.notifyIfQuiescent()
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/ownqueue"
 	"github.com/shoalmq/shoal/internal/broker/streamname"
 )
@@ -23,6 +24,9 @@ type ownQueues struct {
 	full   ownqueue.Full
 	review chan struct{} // has one element if reviewOwnQueues is due
 
+	findUnused UnusedFunc
+	doubtful   chan struct{} // has one element if a session may be undeclared; see watchDeclared
+
 	assumedHandlers atomic.Int32 // see AssumeHandler
 
 	mu        sync.Mutex // taken after Session.mu
@@ -33,6 +37,7 @@ type ownQueues struct {
 func (o *ownQueues) init() {
 	o.full.Init()
 	o.review = make(chan struct{}, 1)
+	o.doubtful = make(chan struct{}, 1)
 	o.sessions = make(map[*Session]struct{})
 	o.protected = make(map[*Session]struct{})
 }
@@ -141,6 +146,7 @@ func (s *Session) endOwn() {
 	s.b.own.mu.Lock()
 	delete(s.b.own.sessions, s)
 	s.b.own.mu.Unlock()
+	s.b.own.SetUndeclared(s.clientID, false)
 	s.noteRoom(s.own.End())
 	s.own.resized.WakeAll()
 }
@@ -154,6 +160,13 @@ func (s *Session) reviewOwn() {
 	if s.conn == nil && s.disconnectedAt != 0 {
 		closedFor = time.Duration(s.b.Nano() - s.disconnectedAt)
 	}
+	if s.conn != nil {
+		s.b.own.SetUndeclared(s.clientID, false)
+	}
+	if s.b.limits.Load().ClientQueuesOnly {
+		s.limits = s.b.limits.WithQueue(s.limits, limits.DefaultQueue().With(s.creator.get().Queue),
+			s.limits.WhenFull)
+	}
 	s.queue.SetLimits(s.own.Review(&s.limits.Core, s.isNamed(), closedFor))
 	s.ownChanged()
 }
@@ -161,6 +174,9 @@ func (s *Session) reviewOwn() {
 // ownChanged draws the conclusions from the size of the queue. The caller holds s.mu.
 func (s *Session) ownChanged() {
 	s.own.resized.WakeAll()
+	if s.mayBeUndeclared() {
+		syncx.Notify(s.b.own.doubtful)
+	}
 	if s.own.NeedsRecount(s.queueSize()) && !s.own.isRecounting {
 		s.startRecount()
 	}

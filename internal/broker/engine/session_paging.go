@@ -79,8 +79,9 @@ type paging struct {
 	inDoubt uint64    // see spool.InDoubtKey
 	// groupInDoubt is inDoubt for the lockable entries in a shared store; see fsm.Backlog.
 	groupInDoubt uint64
-	counted      int   // see countPaged
-	watched      int64 // its time in pager.expiring, or 0
+	// counted and countedListed are the part of the session in the backlog; see countPaged.
+	counted, countedListed int
+	watched                int64 // its time in pager.expiring, or 0
 	// unstored is set while the store may lack entries that the session has from an import.
 	unstored bool
 	// restored is the last entry that the session had at its failover.

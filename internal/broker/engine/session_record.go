@@ -212,7 +212,7 @@ func (s *Session) code(c *codec.Coder, queue *core.Idle) {
 
 func (p *paging) code(c *codec.Coder) {
 	codec.Numbers(c, &p.inDoubt, &p.groupInDoubt, &p.restored)
-	codec.Numbers(c, &p.counted)
+	codec.Numbers(c, &p.counted, &p.countedListed)
 	codec.Numbers(c, &p.watched)
 	if b := &p.backlog; c.Has(*b != fsm.Backlog{}) {
 		codec.Numbers(c, &b.LastPaged, &b.InDoubt, &b.GroupInDoubt, &b.Newer, &b.Older)

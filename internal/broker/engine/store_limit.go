@@ -31,20 +31,20 @@ func (b *backlogStore) IsReplicated() bool {
 	return b.cluster != nil && b.cluster.sharedWriter == nil
 }
 
-func (b *backlogStore) ReplicatedBytes() int64 {
-	bytes, _ := b.cluster.State().SpooledBytes()
-	return bytes
+func (b *backlogStore) ReplicatedBytes() (bytes, listed int64) {
+	bytes, _ = b.cluster.State().SpooledBytes()
+	return bytes, b.cluster.State().SpooledListedBytes()
 }
 
 // countPaged updates the sum of paged entries. The caller holds s.mu.
 func (s *Session) countPaged() {
-	now := 0
+	var bytes, listed int
 	p := s.pagingState()
 	if paged := s.queue.Paged(); paged != nil && s.phase.Lives() {
-		now = paged.Bytes
+		bytes, listed = paged.Bytes, paged.Listed
 	}
-	s.b.backlog.AddPaged(now - p.counted)
-	p.counted = now
+	s.b.backlog.AddPaged(bytes-p.counted, listed-p.countedListed)
+	p.counted, p.countedListed = bytes, listed
 }
 
 // exceedsBacklog reports whether the routed message would add to a backlog that is at its limit.

@@ -33,6 +33,8 @@ type Options struct {
 	QueuedBytes int
 	// OwnLimits replaces the limits of the broker for the session. It may be nil.
 	OwnLimits *limits.Client
+	// IsDeclared marks a subscription that runs as long as its node; see engine.DeclaredExpiry.
+	IsDeclared bool
 	// Idle makes a subscription that takes no messages. It only creates or fetches the session.
 	Idle bool
 	// KeepsFilters keeps the filters that the session has, until SetFilters is called.
@@ -131,8 +133,11 @@ func (s *Subscription) connect(ctx context.Context, filters []string) error {
 // open connects and subscribes.
 func (s *Subscription) open(ctx context.Context, filters []string) error {
 	expiry := uint32(engine.NeverExpires)
-	if s.opts.Expiry > 0 {
-		expiry = uint32(min((s.opts.Expiry+time.Second-1)/time.Second, engine.NeverExpires-1))
+	if s.opts.IsDeclared {
+		expiry = engine.DeclaredExpiry
+	} else if s.opts.Expiry > 0 {
+		seconds := (s.opts.Expiry-1)/time.Second + 1
+		expiry = uint32(min(seconds, engine.DeclaredExpiry-1))
 	}
 	connect := &packets.Connect{ProtocolVersion: packets.V5, ClientID: s.id}
 	connect.Properties.SessionExpiryInterval = packets.Some(expiry)

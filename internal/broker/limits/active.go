@@ -28,6 +28,14 @@ type Queue struct {
 	Overflow Overflow
 }
 
+// DefaultQueue returns the limits of a queue for which none are set.
+func DefaultQueue() Queue {
+	return Queue{
+		core.Size{Len: defaultQueuedMessages, Bytes: defaultQueuedBytes},
+		Overflow{Messages: true, Bytes: true},
+	}
+}
+
 // Queue returns the limits of the queue.
 func (a *Active) Queue() Queue {
 	return Queue{core.Size{Len: a.QueuedMessages, Bytes: a.QueuedBytes}, a.overflow}

@@ -21,6 +21,7 @@ type Limits struct {
 	MessageExpiryMaximum uint32
 	QueuedMessages       int
 	QueuedBytes          int
+	ClientQueuesOnly     bool
 	WhenFull             QueuePolicy
 	OutboxBytes          int
 	QoS0Bytes            int

@@ -21,6 +21,8 @@ type Settings struct {
 	bridges  []string
 	refusing []string
 	dropping []string
+	// undeclared has the ClientIDs of the subscriptions that no node declares any more.
+	undeclared map[string]bool
 }
 
 // SetBridges names the bridges, and the dead letters that have SubscriptionLetters.
@@ -68,7 +70,30 @@ func (s *Settings) StreamRoom(clientID string) int {
 // SawTenant lets the queues count the stored messages of tenants from now on.
 func (s *Settings) SawTenant() { s.hasTenants.Store(true) }
 
-// IsRemoved reports whether a reserved ClientID is of a bridge or a stream that this node lacks.
+// Declares reports whether this node declares the subscription with a reserved ClientID.
+func (s *Settings) Declares(clientID string) bool {
+	_, name := Split(clientID)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Contains(s.bridges, SubscriptionLetters+name)
+}
+
+// SetUndeclared says whether a subscription was declared once, and no node declares it any more.
+func (s *Settings) SetUndeclared(clientID string, isUndeclared bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !isUndeclared {
+		delete(s.undeclared, clientID)
+		return
+	}
+	if s.undeclared == nil {
+		s.undeclared = make(map[string]bool)
+	}
+	s.undeclared[clientID] = true
+}
+
+// IsRemoved reports whether a reserved ClientID is of a bridge or a stream that this node lacks, or
+// of a subscription that is undeclared.
 func (s *Settings) IsRemoved(clientID string) bool {
 	kind, name := Split(clientID)
 	if kind == Stream {
@@ -76,7 +101,10 @@ func (s *Settings) IsRemoved(clientID string) bool {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return kind != Subscription && !slices.Contains(s.bridges, name)
+	if kind == Subscription {
+		return s.undeclared[clientID]
+	}
+	return !slices.Contains(s.bridges, name)
 }
 
 // refuses reports whether the full queue with a reserved ClientID refuses messages.

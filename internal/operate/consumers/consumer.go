@@ -114,7 +114,7 @@ func (c *Consumer) Run(ctx context.Context, report func(error)) error {
 
 // subscription returns the filters and the options of the session.
 func (c *Consumer) subscription() (filters []string, o inproc.Options) {
-	o = inproc.Options{Hold: c.Hold, KeepsFilters: c.Feed != nil}
+	o = inproc.Options{Hold: c.Hold, KeepsFilters: c.Feed != nil, IsDeclared: c.Feed == nil}
 	// With QoS 2 the session recognises a message that its publisher repeats after a failover.
 	o.SubscribeOptions = engine.SubscribeOptions{
 		Name: c.Name, QoS: 2, RetainHandling: 1, AcknowledgeByHand: true,

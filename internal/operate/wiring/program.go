@@ -101,11 +101,24 @@ func (p *Program) Bind(b *engine.Broker, in *inspect.Inspector, cfg Config) inve
 	}
 	p.Services = services.NewSet(b, p.Consumers, declared)
 	b.SetRefusing(cfg.Refusing, cfg.Dropping)
+	b.SetUnusedFunc(unusedSessions(in))
 	in.SetBridges(p.describeBridges)
 	in.SetConsumers(p.consumerNames)
 	in.SetWiring(p.describe)
 	in.SetStores(p.deadLettersOf)
 	return source{in, p}
+}
+
+func unusedSessions(in *inspect.Inspector) engine.UnusedFunc {
+	return func(ctx context.Context) (ids []string, _ error) {
+		all, err := in.Consumers(ctx)
+		for _, c := range all {
+			if c.Unused {
+				ids = append(ids, c.ClientIDs...)
+			}
+		}
+		return ids, err
+	}
 }
 
 // AddExtension must be called before the broker starts.

@@ -205,6 +205,7 @@ type Limits struct {
 	InFlightBytes        int           `key:"in-flight-bytes" empty:"allowed" is:"bytes" doc:"maximum size of these messages in bytes; a single message may be larger"`
 	QueuedMessages       int           `key:"queued-messages" empty:"allowed" doc:"maximum number of messages in the queue of a client"`
 	QueuedBytes          int           `key:"queued-bytes" empty:"allowed" is:"bytes" doc:"maximum size of the queue of a client in bytes"`
+	ClientQueuesOnly     bool          `key:"client-queues-only" empty:"allowed" doc:"apply queued-messages and queued-bytes only to clients, so that bridges and message rules are limited by the disk"`
 	QoS0Wait             time.Duration `key:"qos0-wait" empty:"allowed" doc:"time after which a message of QoS 0 is dropped if its client gets them faster than it reads; a burst that is over waits four times as long"`
 	BurstBytes           int           `key:"burst-bytes" empty:"allowed" is:"bytes" doc:"bytes by which a client that keeps reading may exceed the default limits of its queue and of QoS 0; 1 turns this off"`
 	WhenFull             string        `key:"when-full" empty:"allowed" default:"wait" is:"word" doc:"what happens when the queue of a client is full: wait (delay the publishers as long as the client reads; for 3 s if others want the messages too), wait-always, drop-newest or drop-oldest"`

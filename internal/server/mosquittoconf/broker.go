@@ -100,6 +100,10 @@ func (c *converter) convertQueues() {
 	} else if messagesLine != nil {
 		set("limits.queued-bytes", math.MaxInt32)
 	}
+	// A full bridge slows the local publishers down, where mosquitto drops its messages.
+	if (messagesLine != nil || bytes > 0) && len(c.settings.Bridges) > 0 {
+		set("limits.client-queues-only", true)
+	}
 	if messagesLine != nil && messages <= 0 && bytes == 0 {
 		c.note(messagesLine, "a queue has at most 2 GiB; limits.queued-bytes changes that")
 	}

@@ -56,6 +56,8 @@ func TestTranslations(t *testing.T) {
 		bridging + "bridge_capath /etc/ssl/certs/":   "- mqtts://h:1883",
 		bridging + `topic "" in 2 here there`: "filter: \"\"\n        direction: in\n        qos: 2\n" +
 			"        local-prefix: here\n        remote-prefix: there",
+		"max_queued_messages 100;" + bridging:       "client-queues-only: true",
+		"max_queued_bytes 100;" + bridging:          "client-queues-only: true",
 		bridging + "bridge_cafile ca":               "tls-common-name: true",
 		bridging + "connection b;address i;topic a": "b-2:",
 	} {

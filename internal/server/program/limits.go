@@ -88,8 +88,9 @@ func limits(l *config.Loaded) shoal.Limits {
 		InFlightMinimum: m.InFlightMinimum, BurstBytes: m.BurstBytes, QoS0Wait: m.QoS0Wait,
 		TopicLevels: m.TopicLevels, TopicLength: m.TopicLength, UserProperties: m.UserProperties,
 		QueuedMessages: m.QueuedMessages, QueuedBytes: m.QueuedBytes,
-		WhenFull:       whenFull[m.WhenFull],
-		ConnectTimeout: m.ConnectTimeout, WriteTimeout: m.WriteTimeout,
+		ClientQueuesOnly: m.ClientQueuesOnly,
+		WhenFull:         whenFull[m.WhenFull],
+		ConnectTimeout:   m.ConnectTimeout, WriteTimeout: m.WriteTimeout,
 		StickyTimeout:    m.StickyTimeout,
 		KeepAliveMaximum: m.KeepAliveMaximum, Subscriptions: m.Subscriptions,
 	}

@@ -166,12 +166,12 @@ func (s *State) unspool(sess *Session, part Range, before uint64, entries []sess
 		sp.open = false
 	}
 	sp.runs = slices.Replace(sp.runs, i, i+1, rest...)
-	bytes := sp.sums.Bytes
+	bytes, listed := sp.sums.Bytes, sp.sums.Listed
 	for i := range entries {
 		sp.sums.Remove(&entries[i])
 		sp.count(&entries[i], -1)
 	}
-	s.release(bytes - sp.sums.Bytes)
+	s.release(bytes-sp.sums.Bytes, listed-sp.sums.Listed)
 	at, _ := FindEntry(sess.Entries, part.From)
 	sess.Entries = slices.Insert(sess.Entries, at, entries...)
 	if len(sp.runs) == 0 {
@@ -218,7 +218,7 @@ func (s *State) deleteSession(id string) {
 	if sess := s.session(id); sess != nil {
 		s.countBytes(id, sess, -1)
 		if sess.spooled != nil {
-			s.release(sess.spooled.sums.Bytes)
+			s.release(sess.spooled.sums.Bytes, sess.spooled.sums.Listed)
 		}
 	}
 	delete(s.sessions, id)

@@ -88,6 +88,7 @@ func (s *State) restoreSpooled(kind byte, r *codec.Reader, sess *Session) error 
 	case kind == snapSums:
 		sess.spooled = readSums(r, b.period)
 		b.bytes.Add(int64(sess.spooled.sums.Bytes))
+		b.listed.Add(int64(sess.spooled.sums.Listed))
 	default:
 		sess.spooled.runs = append(sess.spooled.runs, readRun(r))
 	}

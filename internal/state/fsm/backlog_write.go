@@ -20,6 +20,7 @@ type backlog struct {
 	waiting      map[string]uint64
 	waitingBytes atomic.Int64
 	bytes        atomic.Int64           // the cost of all entries in the Spool that the State needs
+	listed       atomic.Int64           // the part of bytes that is Listed
 	released     atomic.Int64           // the cost of those that it has ceased to need, ever
 	needed       atomic.Pointer[Needed] // see TakeNeeded
 	lastRun      uint64
@@ -73,7 +74,8 @@ func (b *backlog) wait(id string, seen uint64, cost int) {
 	b.waitingBytes.Add(int64(cost))
 }
 
-func (s *State) release(cost int) {
+func (s *State) release(cost, listed int) {
+	s.backlog.listed.Add(-int64(listed))
 	s.backlog.bytes.Add(-int64(cost))
 	s.backlog.released.Add(int64(cost))
 }
@@ -86,6 +88,9 @@ func (s *State) WaitingBytes() int64 { return s.backlog.waitingBytes.Load() }
 func (s *State) SpooledBytes() (needed, released int64) {
 	return s.backlog.bytes.Load(), s.backlog.released.Load()
 }
+
+// SpooledListedBytes returns the cost of the entries in the Spool that are Listed.
+func (s *State) SpooledListedBytes() int64 { return s.backlog.listed.Load() }
 
 // TakeWaiting begins a round. It returns the arguments for NextStretch.
 func (s *State) TakeWaiting() (seen map[string]uint64) {
@@ -246,12 +251,14 @@ func (s *State) moveOut(sess *Session, st *Stretch) bool {
 	}
 	sp.advance(s.backlog.period)
 	sp.newest[0] = min(sp.newest[0], span.From)
+	listed := sp.sums.Listed
 	for i := range st.Entries {
 		e := &st.Entries[i]
 		sp.sums.Add(e, e.Msg.Cost())
 		sp.count(e, 1)
 		s.backlog.bytes.Add(int64(e.Msg.Cost()))
 	}
+	s.backlog.listed.Add(int64(sp.sums.Listed - listed))
 	sess.ended -= int32(end - first - n)
 	sess.Entries = slices.Concat(sess.Entries[:first], sess.Entries[end:]) // frees the old array
 	return true

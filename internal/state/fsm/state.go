@@ -124,7 +124,7 @@ func (s *State) reset() {
 	s.locks = lockTable{byMessage: make(map[Digest]heldLock)}
 	s.store = Store{}
 	s.broadcasts = make(map[string]*broadcast.List)
-	s.release(int(s.backlog.bytes.Load()))
+	s.release(int(s.backlog.bytes.Load()), int(s.backlog.listed.Load()))
 	s.epoch = 0 // so that EndedBy excludes no session that is still to be restored
 	s.applied.Store(0)
 	s.recordBytes.Store(0)

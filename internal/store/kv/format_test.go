@@ -18,6 +18,8 @@ func TestFormat(t *testing.T) {
 		f.Text("generation, space and key", SpaceCluster+" "+string(GenerationKey))
 		level := LevelOp()
 		f.Op("level", level.Space, level.Key, level.Value)
+		room := RoomOp(1001)
+		f.Op("room", room.Space, room.Key, room.Value)
 		f.Text("key that stops releases up to 0.9", StopKey)
 	})
 }

@@ -108,10 +108,11 @@
 //	                 key "name"        → the name of the cluster, if it has one
 //	                 key "mark/NUMBER" → nothing; see mark.go
 //	                 key "keep-log"    → anything that an operator writes
+//	                 key "room"        → the space for queues; see kv.RoomOp
 //	                 key "runs"        → the runs of the store's servers; see runs.go
 //
 // The keys "leased" and "node/RUN" exist from format level 7 on. The next three keys, and the end of
 // a Record, exist from level 8 on. The next two keys, and the age in a Record, exist from level 9
-// on, and "runs" from level 10 on, in a cluster from level 11 on.
+// on, and "runs" from level 10 on, in a cluster from level 11 on, like "room".
 // Earlier versions ignore what they do not know.
 package lease

@@ -265,12 +265,39 @@ func TestDiskFilledByAnotherProgram(t *testing.T) {
 		for range 50 {
 			require.Zero(t, q.publish(200, 2))
 		}
+		// The other nodes may have acknowledged without this one, whose reserve does not hold the
+		// whole backlog. A CONNECT waits until it has caught up; the next test is about the other case.
+		d.node(0).connect("ready", true).Disconnect()
 		disk.Fill()
 		d.report("10 MB accepted, and %d MB after the disk was filled", q.fill(2))
 		q.drain(len(q.accepted), d.node(0))
 		disk.Free()
 		d.report("all queues drained; accepted again %.1f s after the space was back", q.awaitRoom())
 	})
+}
+
+// A node that is behind spends its reserve on catching up. Its clients empty their queues through
+// the other nodes, and then it serves again, although the other program keeps the disk full.
+func TestDiskIsFilledWhileANodeIsBehind(t *testing.T) {
+	if *program == "" {
+		t.Skip("run by make backlog")
+	}
+	disk := testservers.SmallDisk(t, 120)
+	d := deployRefusing(t, setups[2], disk.Dir)
+	small, q := d.node(0), d.newQueues(2, d.node(1))
+	for i := range 50 {
+		if i == 15 {
+			small.connect("ready", true).Disconnect()
+			small.kill()
+			q.awaitRoom()
+		}
+		require.Zero(t, q.publish(200, 2))
+	}
+	disk.Fill()
+	small.start()
+	q.fill(2)
+	q.drain(len(q.accepted)-1, d.node(2))
+	q.drain(len(q.accepted), small)
 }
 
 // While the node with 120 MB is stopped, the others accept more than it can hold.

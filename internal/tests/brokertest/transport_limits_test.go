@@ -490,7 +490,7 @@ var sessionBounds = []bound{
 	{
 		name: "the oldest message of a full queue is dropped",
 		bound: shoal.Limits{
-			QueuedMessages: 1, InFlight: 1, WhenFull: shoal.QueueDropOldest,
+			QueuedMessages: 1, InFlight: 1, WhenFull: shoal.QueueDropOldest, ClientQueuesOnly: true,
 		},
 		holds: func(v *visitor) {
 			queue(shoal.DropQueueFull)(v)

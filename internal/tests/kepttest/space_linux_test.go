@@ -1,0 +1,84 @@
+//go:build integration
+
+package kepttest
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/cluster"
+	"github.com/shoalmq/shoal/cluster/clustertest"
+	"github.com/shoalmq/shoal/internal/testkit/testservers"
+	"github.com/shoalmq/shoal/storage/disk"
+)
+
+// onSmallDisk runs a test on a single broker, and on three nodes of which the last has the disk.
+func onSmallDisk(t *testing.T, mebibytes int, test func(t *testing.T, s *system, dir string)) {
+	t.Helper()
+	t.Run("single", func(t *testing.T) {
+		dir := testservers.SmallDisk(t, mebibytes).Dir
+		synctest.Test(t, func(t *testing.T) {
+			store := func() shoal.Storage { return disk.Open(filepath.Join(dir, "mqtt.db")) }
+			test(t, startSingle(t, with(), store), dir)
+		})
+	})
+	t.Run("three nodes", func(t *testing.T) {
+		dir := testservers.SmallDisk(t, 2*mebibytes).Dir
+		synctest.Test(t, func(t *testing.T) {
+			small := clustertest.WithConfig(func(node int, c *cluster.Config) {
+				if node == 2 {
+					c.Dir = filepath.Join(dir, "node")
+				}
+			})
+			test(t, &system{t: t, cluster: clustertest.New(t, 3, clustertest.WithDisk(), small)}, dir)
+		})
+	})
+}
+
+// A real store frees the space of dropped messages late.
+func TestForgottenSessionsGiveSpaceBackOnADisk(t *testing.T) {
+	const size, messages = 64 << 10, 40
+	onSmallDisk(t, 100, func(t *testing.T, s *system, _ string) {
+		forgotten := []string{"a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l"}
+		for i, id := range forgotten {
+			s.leave(id, id)
+			for left, began := 1600/(4+i), time.Now(); left > 0; time.Sleep(100 * time.Millisecond) {
+				left -= s.offer(id, left, size)
+				require.Less(t, time.Since(began), 15*time.Second, "a forgotten session stops nobody")
+			}
+		}
+		s.leave("backend", "t")
+		require.Equal(t, messages, s.offer("t", messages, size))
+		c := s.connect(1, "backend")
+		require.True(t, c.Ack.SessionPresent)
+		requireNumbers(t, c, messages)
+		for _, id := range forgotten {
+			require.Greater(t, s.queueOf(id).Queued, messages, "%s keeps its share", id)
+		}
+	})
+}
+
+func TestRestartOnADiskThatAnotherProgramHasFilled(t *testing.T) {
+	const size = 64 << 10
+	onSmallDisk(t, 100, func(t *testing.T, s *system, dir string) {
+		s.leave("backend", "t")
+		require.Equal(t, 160, s.offer("t", 160, size))
+		other := 50 << 20
+		if s.cluster != nil {
+			other = 75 << 20
+		}
+		require.NoError(t, os.WriteFile(filepath.Join(dir, "other"), make([]byte, other), 0o600))
+		time.Sleep(3 * time.Second)
+		s.restartAll()
+		require.Equal(t, 20, s.offer("t", 20, size))
+		c := s.connect(0, "backend")
+		require.True(t, c.Ack.SessionPresent)
+		require.Equal(t, 180, c.Count(time.Second))
+	})
+}
