@@ -65,28 +65,21 @@ func TestStoredFleet(t *testing.T) {
 				extract(t, filepath.Join("testdata", commit, name+".tar.zst"), dir)
 				want, err := os.ReadFile(filepath.Join(dir, reachedFile))
 				require.NoError(t, err)
-				isTold := set.hasLostItsRun() && slices.Contains(compattest.Releases()[9:], commit)
-				require.Equal(t, compattest.Lines(string(want)), findFleet(t, set.start(t, dir).brokers, !isTold))
+				require.Equal(t, compattest.Lines(string(want)), findFleet(t, set.start(t, dir).brokers))
 			})
 		}
 	}
 }
 
-// hasLostItsRun reports whether a single broker was killed, and finds its data in another run of
-// a Redis without an append-only file. Since eb4b479f it stores the run, so its clients are told
-// that messages may be missing.
-func (s dataSet) hasLostItsRun() bool { return s.store == "redis" && s.nodes == 0 && s.crashed }
-
 // findFleet checks the sessions of the devices, and returns those with the interrupted broadcast.
-// present is the Session Present that they must get.
-func findFleet(t *testing.T, b brokers, present bool) (reached []string) {
+func findFleet(t *testing.T, b brokers) (reached []string) {
 	t.Helper()
 	backend := b.visitor(t, 0, "backend")
 	require.Equal(t, packets.Success, backend.Publish(1, "fleet/all", "after"))
 	for i := 0; i < fleetSize; i += fleetStep {
 		name := deviceName(i)
 		require.Equal(t, packets.Success, backend.Publish(1, "fleet/"+name, "last"))
-		device := b.connect(t, i, name, present, nil)
+		device := b.connect(t, i, name, true, nil)
 		expect(t, device, 1, "fleet/all", "first")
 		expect(t, device, 1, "fleet/"+name, "own")
 		expect(t, device, 1, "fleet/all", "second")
@@ -131,7 +124,7 @@ func TestRecordFleet(t *testing.T) {
 			opened, kept := t.TempDir(), t.TempDir()
 			extract(t, file, opened)
 			extract(t, file, kept)
-			reached := findFleet(t, set.start(t, opened).brokers, true)
+			reached := findFleet(t, set.start(t, opened).brokers)
 			require.NotEmpty(t, reached, "the broadcast had not begun")
 			require.Equal(t, set.store != "redis", len(reached) == fleetSize/fleetStep,
 				"one commit stores a broadcast for all devices, except in Redis")

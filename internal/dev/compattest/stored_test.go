@@ -148,8 +148,8 @@ func (s dataSet) start(t *testing.T, dir string) (r running) {
 	t.Helper()
 	if s.store == "redis" {
 		r.redis = testservers.Redis(t, "--dir", dir, "--appendonly", "no")
-	}
-	if s.store == "redis" && *record != "" { // without an append-only file, queues stay in memory
+		// The server has loaded its dump. Without an append-only file, the brokers would keep their
+		// queues in memory, and tell their clients of a possible loss after each restart.
 		_, err := r.redis.Redis("CONFIG", "SET", "appendonly", "yes")
 		require.NoError(t, err)
 	}
