@@ -85,13 +85,15 @@ func (c *Control) FindPrincipal(ctx context.Context, clientID string, named *Pri
 }
 
 // WhyOwnerRemains returns "" only if the Authenticator says that the owner of a session does not
-// exist, and otherwise the remedy. realm is that of the client who wants the ClientID.
-func (c *Control) WhyOwnerRemains(ctx context.Context, owner *Principal, realm *Realm) string {
+// exist, and otherwise the remedy. realm is that of the client who wants the ClientID. It returns
+// an error instead if the Authenticator cannot decide now.
+func (c *Control) WhyOwnerRemains(ctx context.Context, owner *Principal, realm *Realm,
+) (string, error) {
 	name := owner.Name
 	ask := realm.UserExists
 	if other := owner.RealmOrNone().Name; other != realm.Name && (other != "" || !realm.Inherits) {
 		return fmt.Sprintf("use another ClientID, or delete the session of the user "+
-			"%.64q, who is from another source of users, %q", name, other)
+			"%.64q, who is from another source of users, %q", name, other), nil
 	}
 	if realm == &noRealm {
 		ask = c.cfg.Funcs.UserExists
@@ -106,12 +108,14 @@ func (c *Control) WhyOwnerRemains(ctx context.Context, owner *Principal, realm *
 	switch {
 	case errors.Is(err, errors.ErrUnsupported):
 		remedy = "use another ClientID, or delete the session of the user %.64q"
+	case errs.IsUndecided(err):
+		return "", c.LoginResult(ctx, err)
 	case err != nil:
 		remedy = "the source of users did not say whether the user %.64q still exists; check it"
 	case exists:
 		remedy = "use another ClientID, or delete the user %.64q or the session"
 	default:
-		return ""
+		return "", nil
 	}
-	return fmt.Sprintf(remedy, name)
+	return fmt.Sprintf(remedy, name), nil
 }

@@ -46,7 +46,11 @@ func (b *Broker) attachOrReplace(ctx context.Context, c *Conn, p *packets.Connec
 			"client_id", p.ClientID, "user", c.principal.Name)
 	default:
 		owner := access.StoredPrincipal(creator.Name)
-		if remedy := b.access.WhyOwnerRemains(ctx, owner, c.principal.RealmOrNone()); remedy != "" {
+		remedy, err := b.access.WhyOwnerRemains(ctx, owner, c.principal.RealmOrNone())
+		if err != nil {
+			return err
+		}
+		if remedy != "" {
 			return &creatorRemains{remedy}
 		}
 		if err := b.endSessionOf(ctx, p.ClientID, creator); err != nil {

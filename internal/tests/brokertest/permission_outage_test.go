@@ -251,3 +251,26 @@ func TestClientWithoutADecisionHoldsNoOtherUp(t *testing.T) {
 		require.Less(t, time.Since(began), 5*time.Second)
 	})
 }
+
+// lostUsers accepts everybody, and cannot say whether a user exists.
+type lostUsers struct{}
+
+func (lostUsers) Authenticate(_ context.Context, c *shoal.Credentials) (*shoal.Principal, error) {
+	return &shoal.Principal{Name: c.UserName}, nil
+}
+
+func (lostUsers) UserExists(context.Context, string) (bool, error) { return false, errReset }
+
+func TestFailedLookupOfAnOwnerRefusesOnlyForNow(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := startWith(t, shoal.WithAuthenticator(lostUsers{}))
+		as := func(user string) *packets.ConnAck {
+			p := persistent("door", false)
+			p.UserName = packets.Some(user)
+			return dial(t, b, packets.V5).TryConnect(p)
+		}
+		require.Equal(t, packets.Success, as("ann").ReasonCode)
+		require.Equal(t, packets.ServerUnavailable, as("bob").ReasonCode)
+		require.True(t, as("ann").SessionPresent)
+	})
+}
