@@ -35,6 +35,8 @@ const Max = 255
 //   - The session of a declared subscription is marked; see engine.DeclaredExpiry.
 //   - A cluster stores the runs of its shared store; see package lease.
 //   - The lock of a service has a session of its own; see package services.
+//   - A session may belong to a guest or to a certificate; see fsm.CreatorLevel.
+//   - A forwarded message says by how much a limit has shortened its expiry.
 func Own() Range { return Range{Oldest: release.OldestLevel, Newest: release.FormatLevel} }
 
 // Override is an optional interface of a cluster's Network, for tests of upgrades in which a

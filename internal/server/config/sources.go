@@ -196,7 +196,7 @@ type Lookups struct {
 	Timeout  time.Duration `key:"timeout" empty:"allowed" default:"3s" doc:"maximum duration of a query"`
 	Cache    time.Duration `key:"cache" empty:"allowed" default:"1m" doc:"how long answers are used; 0 asks each time"`
 	Recheck  time.Duration `key:"recheck" empty:"refused" doc:"how often the users of connected clients are looked up again (default: each minute)"`
-	WhenDown string        `key:"when-down" empty:"allowed" default:"refuse" is:"word" doc:"what happens while the server is down: refuse, or stale (use answers for another hour)"`
+	WhenDown string        `key:"when-down" empty:"allowed" default:"refuse" is:"word" doc:"what happens to logins while the server is down: refuse, or stale (use answers for another hour); connected clients keep their permissions in any case"`
 
 	TenantAttribute string `key:"tenant-attribute" empty:"refused" doc:"attribute of a user with its tenant, such as a column of user-query; users without exactly one are refused (default: none)"`
 }
