@@ -145,6 +145,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} drops messages ({{ $labels.reason }}). Its log names the clients."
+      - alert: ShoalPublishersWaiting
+        expr: shoal_publishers_waiting > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} publishers wait on {{ $labels.instance }}. shoalctl status names the full queue or the failure."
       - alert: ShoalMemoryNearLimit
         expr: shoal_memory_limit_bytes > 0 and shoal_memory_used_bytes > 0.8 * shoal_memory_limit_bytes
         for: 5m

@@ -118,7 +118,7 @@ var brokerRows = [][]string{
 	{"routes", "mirror", "trace", "fullqueue", "keeper"},
 	{"ownqueue"},
 	{"health", "backlog", "reserved"},
-	{"limits", "drops"},
+	{"limits", "drops", "backpressure"},
 	{"access"},
 	{"sweeps"},
 	{"bans"},
