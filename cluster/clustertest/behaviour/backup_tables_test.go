@@ -220,7 +220,7 @@ func TestTableBeforeStartAndAfterShutdown(t *testing.T) {
 		b, err = shoal.New(shoal.WithAnonymous())
 		require.NoError(t, err)
 		require.NoError(t, b.Shutdown(ctx))
-		require.ErrorIs(t, b.Table("things").Watch(ctx, nil), shoal.ErrClosed)
+		require.ErrorIs(t, b.Table("things").Watch(ctx, func(context.Context, []string) {}), shoal.ErrClosed)
 	})
 }
 

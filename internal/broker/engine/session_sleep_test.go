@@ -34,7 +34,7 @@ func TestSessionWakesAsItFellAsleep(t *testing.T) {
 		s.fence, s.epoch, s.servedEpoch = kv.Fence{Epoch: 2, Step: 3}, 4, 5
 		s.disconnectedAt, s.lastTransferred = 7, 8
 		s.paging = &paging{
-			inDoubt: 9, groupInDoubt: 10, counted: 11, restored: 12, watched: 30,
+			inDoubt: 9, groupInDoubt: 10, counted: 11, countedListed: 41, restored: 12, watched: 30,
 			backlog: fsm.Backlog{
 				LastPaged: 13, InDoubt: 14, GroupInDoubt: 15, Newer: 16, Older: 17, Since: -18,
 			},

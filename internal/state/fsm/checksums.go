@@ -41,8 +41,14 @@ func (s *State) Checksums() Checksums {
 		}
 	}
 	for id, sess := range clients.allSessions {
+		// Guest has a sum of its own, so that the others can be compared with those of old releases.
+		by := sess.Creator()
 		c.Add("sessions", id, sess.Expiry, sess.DisconnectedAt, sess.Top, sess.MaybeSentUpTo,
-			sess.claimed, sess.Recorded, sess.Creator(), sess.Received)
+			sess.claimed, sess.Recorded, fmt.Sprintf("{%v %v %v %v}", by.Known, by.Name, by.Tenant, by.Queue),
+			sess.Received)
+		if by.Guest {
+			c.Add("guests", id)
+		}
 		for sub := range sess.Subscriptions.each {
 			c.Add("subscriptions", id, sub.encoded)
 		}

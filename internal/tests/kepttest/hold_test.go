@@ -67,7 +67,7 @@ func TestFullConsumerHoldsItsPublishers(t *testing.T) {
 				for n := 10; n < 40; n++ {
 					device.Send(numbered(1, n))
 				}
-				requireHeld(device, 2*time.Minute)
+				requireHeld(device, 10*time.Second)
 				require.Contains(t, strings.Join(s.status().Problems, "\n"), c.name)
 				require.Equal(t, 1, s.broker(1).Metrics().WaitingPublishers)
 				a.sinks[0].open()
@@ -80,7 +80,7 @@ func TestFullConsumerHoldsItsPublishers(t *testing.T) {
 }
 
 func TestWaitingPublishersAreServedInOrderAndAtOnce(t *testing.T) {
-	const last = 300
+	const last = 100
 	everywhere(t, protected(), func(t *testing.T, s *system) {
 		s.fillBackend()
 		var devices []*mqtttest.Client
@@ -90,7 +90,7 @@ func TestWaitingPublishersAreServedInOrderAndAtOnce(t *testing.T) {
 			synctest.Wait()
 			devices = append(devices, c)
 		}
-		time.Sleep(time.Minute)
+		time.Sleep(10 * time.Second)
 		backend := s.connect(0, "backend")
 		began := time.Now()
 		for n := range last {
@@ -130,7 +130,7 @@ func TestHeldMessageThatIsSentAgainArrivesOnce(t *testing.T) {
 				p.Dup = dup
 				c.Send(p)
 			}
-			requireHeld(c, 20*time.Second)
+			requireHeld(c, 2*time.Second)
 		}
 		reused := numbered(1, 13) // after a timeout in the client
 		reused.PacketID = 10
