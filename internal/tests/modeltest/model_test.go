@@ -165,3 +165,18 @@ func report(t *testing.T, s script, o outcome) {
 		}
 	}
 }
+
+// Without this, no script might ever reach a release.
+func TestScriptFollowsAHeldMessageToItsRelease(t *testing.T) {
+	s, err := parseScript(`single latency=1 queue=2 protect
+connect client=a node=2 expiry=3600 manual
+subscribe client=a topic=t/# qos=2
+publish client=p topic=t/* qos=2 more=1
+publish client=p topic=t/* qos=2 more=2 waits`)
+	require.NoError(t, err)
+	for _, s[0].Do = range setUps {
+		o := play(t, s)
+		report(t, s, o)
+		require.Contains(t, strings.Join(o.trace, "\n"), "the message of p is released")
+	}
+}
