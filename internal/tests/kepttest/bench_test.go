@@ -19,10 +19,10 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// BenchmarkWaitingFleet lets 10,000 devices on TCP wait for a consumer whose queue has 1,000
-// messages. It reports the share of one core that the process uses before and while they wait, and
-// how long the consumer then needs for their messages: as they are released, and from a queue that
-// has them all. It needs "ulimit -n 23000".
+// BenchmarkWaitingFleet lets 10,000 devices wait for a consumer whose queue has 1,000 messages. It
+// reports the share of one core that the process uses before and while they wait, and how long the
+// consumer then needs for their messages: as they are released, and from a queue that has them all.
+// Three devices in four use TCP, so that it needs fewer than 20,000 file descriptors.
 func BenchmarkWaitingFleet(b *testing.B) {
 	const devices, short = 11_000, 1000
 	for range b.N {
@@ -64,7 +64,11 @@ func serveFleet(b *testing.B, devices, limit int) (idle, waiting float64, servin
 	}
 	conns := make([]net.Conn, devices)
 	for i := range conns {
-		conns[i], err = new(net.Dialer).DialContext(b.Context(), "tcp", broker.Addrs()[0].String())
+		if i%4 == 0 {
+			conns[i], err = broker.Dial(b.Context())
+		} else {
+			conns[i], err = new(net.Dialer).DialContext(b.Context(), "tcp", broker.Addrs()[0].String())
+		}
 		require.NoError(b, err)
 		send(conns[i], &packets.Connect{ProtocolVersion: packets.V311, ClientID: fmt.Sprint(i), CleanStart: true})
 		_, err = packets.Read(bufio.NewReaderSize(conns[i], 16), packets.V311, 16)
