@@ -119,7 +119,7 @@ func TestServiceLeavesTheSubscriptionWithItsNameAlone(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		session, err := w.broker(0).Client(t.Context(), "$shoal/job", shoal.ClientOptions{})
 		require.NoError(t, err)
-		require.EqualValues(t, uint32(math.MaxUint32), session.SessionExpiryInterval)
+		require.Equal(t, uint32(math.MaxUint32), session.SessionExpiryInterval)
 		require.Equal(t, sent, payloadsOf(t, w.job(2)))
 	}
 	everywhere(t, setup{}, test)

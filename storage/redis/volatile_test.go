@@ -65,7 +65,7 @@ func (c *nodes) publish(payload string) {
 func TestQueuesOutliveARedisWithoutAFile(t *testing.T) {
 	t.Parallel()
 	forEachSetUp(t, "with a replica", func(t *testing.T, start func(*testservers.Server) *nodes) {
-		const messages = 200 // a node keeps 32 MiB in any case
+		const messages = 200     // a node keeps 32 MiB in any case
 		server := withoutFile(t) // it replicates without a snapshot on its disk
 		withoutFile(t).Follow(server)
 		c := start(server)

@@ -237,7 +237,9 @@ func New(cfg Config) *Broker {
 	b.reviews = checks.NewReviews[*Conn]()
 	b.ackFlusher.conns = syncx.NewBatcher[*Conn]()
 	b.heldBack = pace.NewWheel[*ack.Pending]()
-	b.waiting = backpressure.New(func(run func(context.Context)) { b.wg.Go(func() { run(b.life) }) })
+	b.waiting = backpressure.New(func(run func(context.Context)) {
+		b.wg.Go(func() { run(b.life) })
+	})
 	b.memory = memory.New(cfg.MemoryLimit)
 	b.backlog = backlog.New((*backlogStore)(b), cfg.BacklogLimit)
 	b.space.init(b)

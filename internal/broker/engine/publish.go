@@ -118,7 +118,8 @@ func (c *Conn) receivePublish(batch *Batch, p *packets.Publish, size int) *connE
 	} else {
 		r = c.keepRates(batch, size)
 	}
-	if h := c.readExtras().held; h != nil && p.QoS > 0 && (r == nil || !r.disconnects && !r.closing) {
+	endsConnection := r != nil && (r.disconnects || r.closing)
+	if h := c.readExtras().held; h != nil && p.QoS > 0 && !endsConnection {
 		h.holdLast(batch, &m, r)
 		return nil
 	}
@@ -141,8 +142,8 @@ func (c *Conn) publish(batch *Batch, m *publication) *connEnd {
 	}
 	if admitted := c.readExtras().admission; admitted != nil && p.QoS > 0 &&
 		admitted.Account().RefusesPublishers() {
-		return c.refuseOrHold(batch, m,
-			refusalUntil(health.OfAccount(admitted.Account()), errTenantFull, metrics.DropBacklogFull))
+		why := health.OfAccount(admitted.Account())
+		return c.refuseOrHold(batch, m, refusalUntil(why, errTenantFull, metrics.DropBacklogFull))
 	}
 
 	// Let the application change the message, or take it.
@@ -169,7 +170,7 @@ func (c *Conn) publish(batch *Batch, m *publication) *connEnd {
 		}
 	}
 	if r := b.lackOfSpace(batch); r != nil {
-		p.Properties.MessageExpiryInterval = ownExpiry // begin applies the limit again at the release
+		p.Properties.MessageExpiryInterval = ownExpiry // begin limits it again at the release
 		return c.refuseOrHold(batch, m, r)
 	}
 	if m.heldSince != 0 {

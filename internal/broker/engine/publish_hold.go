@@ -69,9 +69,8 @@ func (m *publication) key() heldKey {
 	case m.packet.QoS == 2:
 		return heldKey{id: m.packet.PacketID}
 	}
-	return heldKey{
-		m.packet.PacketID, maphash.String(heldSeed, m.topic) + 31*maphash.Bytes(heldSeed, m.payload),
-	}
+	content := maphash.String(heldSeed, m.topic) + 31*maphash.Bytes(heldSeed, m.payload)
+	return heldKey{m.packet.PacketID, content}
 }
 
 // heldCost returns about how much memory a message takes while it is held.
@@ -333,7 +332,7 @@ type refusedMessage struct {
 func (m *refusedMessage) describe(p *packets.Publish) {
 	m.packet = &packets.Publish{
 		TopicName: strings.Clone(p.TopicName), QoS: p.QoS, Retain: p.Retain,
-		Payload: make([]byte, min(1, len(p.Payload))), // an empty one would delete a retained message
+		Payload: make([]byte, min(1, len(p.Payload))), // with RETAIN, an empty one is a deletion
 	}
 	m.omitted = sizeOfPublish(p) - sizeOfPublish(m.packet)
 }

@@ -72,7 +72,8 @@ func (c *Conn) resumeExchange(p *packets.Publish) exchange {
 	c.s.mu.Lock()
 	defer c.s.mu.Unlock()
 	if !c.s.serves(c) {
-		return exchange{over: true, end: &connEnd{code: packets.SessionTakenOver, err: errConnClosed}}
+		end := &connEnd{code: packets.SessionTakenOver, err: errConnClosed}
+		return exchange{over: true, end: end}
 	}
 	return exchange{origin: c.origin(p), reserves: c.reserves(p)}
 }

@@ -64,8 +64,8 @@ func (b *Broker) indexStoredFilters() *topics.Index[*kv.Writer] {
 	if state := b.cluster.State(); b.cluster.sharedWriter == nil {
 		state.EachBacklog(func(subscription []byte, away bool) { add(subscription, nil, away) })
 	} else {
-		state.EachSubscriptionElsewhere(b.cluster.Name(), func(clientID string, subscription []byte) {
-			add(subscription, b.journalOf(clientID).KVWriter(), false)
+		state.EachSubscriptionElsewhere(b.cluster.Name(), func(id string, subscription []byte) {
+			add(subscription, b.journalOf(id).KVWriter(), false)
 		})
 	}
 	return index
@@ -92,7 +92,8 @@ func (b *Broker) needsFailingStoreElsewhere(r *Routed) bool {
 const recoveryTime = 2 * kv.MaxRetryInterval
 
 // mayStillFailElsewhere reports whether needsFailingStoreElsewhere was true within recoveryTime. If
-// held messages were released at once, another node could refuse them, which ends their connections.
+// held messages were released at once, another node could refuse them, which would end their
+// connections.
 func (b *Broker) mayStillFailElsewhere(topic string) bool {
 	for w, at := range b.storeRefusedAt.Range {
 		if at, ok := at.(time.Time); ok && time.Since(at) >= recoveryTime {

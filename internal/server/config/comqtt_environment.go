@@ -67,7 +67,8 @@ func (l *Loaded) readComqttEnvironment(env map[string]string) error {
 // may leave empty.
 func (l *Loaded) overrideAsComqtt(key leaf, name, value string) error {
 	l.variables.remember(key.field, true, name, value)
-	if !key.isBlank(value) || key.empty == emptyRefused && !slices.Contains(bareInComqtt, key.path) {
+	if !key.isBlank(value) ||
+		key.empty == emptyRefused && !slices.Contains(bareInComqtt, key.path) {
 		return l.override(key, name, value)
 	}
 	l.Notes = append(l.Notes, "environment variable "+name+" is empty, and clears "+key.path)

@@ -215,7 +215,9 @@ func isUnavailable(err error) bool {
 func (a *access) admit(s *userSource, url string, p *shoal.Principal, c *shoal.Credentials,
 ) (*shoal.Principal, error) {
 	e := a.entries[url]
-	admitted := admission{s.origin, url, e.Tenant, e.MountPoint, isLocal(c), p, a.standingOf(s, e, c)}
+	admitted := admission{
+		s.origin, url, e.Tenant, e.MountPoint, isLocal(c), p, a.standingOf(s, e, c),
+	}
 	isShared := p == nameless && !e.UserAsClientID && certificateOf(c) == nil
 	if isShared {
 		if shared, ok := a.nameless.Load(admitted); ok {

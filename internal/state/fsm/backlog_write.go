@@ -317,7 +317,8 @@ func (v *view) neededRuns() (runs []Run) {
 // persistent sessions that a node does not own. fn must not keep its arguments.
 func (s *State) EachSubscriptionElsewhere(node string, fn func(id string, subscription []byte)) {
 	for id, c := range s.view().all {
-		if c.session == nil || c.session.Expiry == 0 || c.placement != nil && c.placement.Owner == node {
+		isOwned := c.placement != nil && c.placement.Owner == node
+		if isOwned || c.session == nil || c.session.Expiry == 0 {
 			continue
 		}
 		for _, subscription := range c.session.Subscriptions.All() {

@@ -41,11 +41,11 @@ func (s *State) Checksums() Checksums {
 		}
 	}
 	for id, sess := range clients.allSessions {
-		// Guest has a sum of its own, so that the others can be compared with those of old releases.
+		// Guest has a sum of its own, so that the others can be compared with earlier releases.
 		by := sess.Creator()
+		owner := fmt.Sprintf("{%v %v %v %v}", by.Known, by.Name, by.Tenant, by.Queue)
 		c.Add("sessions", id, sess.Expiry, sess.DisconnectedAt, sess.Top, sess.MaybeSentUpTo,
-			sess.claimed, sess.Recorded, fmt.Sprintf("{%v %v %v %v}", by.Known, by.Name, by.Tenant, by.Queue),
-			sess.Received)
+			sess.claimed, sess.Recorded, owner, sess.Received)
 		if by.Guest {
 			c.Add("guests", id)
 		}

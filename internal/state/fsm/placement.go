@@ -327,7 +327,8 @@ func (c Creator) clone() Creator {
 func readCreatorRef(r *codec.Reader) Creator {
 	has := r.Byte()
 	c := Creator{
-		Known: has&isKnown != 0, Guest: has&isGuest != 0, Name: r.StringRef(), Tenant: r.StringRef(),
+		Known: has&isKnown != 0, Guest: has&isGuest != 0,
+		Name: r.StringRef(), Tenant: r.StringRef(),
 	}
 	if has&hasQueueLimits != 0 {
 		c.Queue = QueueLimits{Messages: r.Uint(), Bytes: r.Uint()}

@@ -101,7 +101,7 @@ func TestWrongArgumentsMatchErrInvalidArgument(t *testing.T) {
 		} {
 			var err error
 			assert.NotPanics(t, func() { err = call() }, name)
-			assert.ErrorIs(t, err, shoal.ErrInvalidArgument, name)
+			require.ErrorIs(t, err, shoal.ErrInvalidArgument, name)
 		}
 
 		// These have a reason code instead.
@@ -113,7 +113,7 @@ func TestWrongArgumentsMatchErrInvalidArgument(t *testing.T) {
 			"Send":           b.Send(ctx, "c", shoal.Message{TopicName: "a/+"}),
 			"Retained":       errorOf(b.Retained("a/#/b")),
 		} {
-			assert.ErrorAs(t, err, new(*shoal.Error), name)
+			require.ErrorAs(t, err, new(*shoal.Error), name)
 		}
 	})
 }

@@ -42,7 +42,7 @@ func serveFleet(b *testing.B, devices, limit int) (idle, waiting float64, servin
 	var handled atomic.Int32
 	handle := func(context.Context, shoal.Message) error {
 		<-isBack
-		for began := time.Now(); time.Since(began) < work; { //nolint:revive // the work
+		for began := time.Now(); time.Since(began) < work; {
 		}
 		if int(handled.Add(1)) == devices {
 			close(isDone)

@@ -283,7 +283,7 @@ func TestFullQueueRecoversWithoutAnySetting(t *testing.T) {
 				if free > 100<<20 && s.cluster != nil {
 					longtest.Only(t, "each node copies 100 MB")
 				}
-				o.run(t, s, k, size, longtest.Or(t, 8, time.Duration(60))*time.Second)
+				o.run(t, s, k, size, longtest.Or(t, 8*time.Second, time.Minute))
 			})
 		})
 	}
