@@ -163,7 +163,9 @@ func TestBodyOfABroadcastIsOnTheDiskOnce(t *testing.T) {
 			require.NoError(t, c.Node(0).Broker().Send(t.Context(), fmt.Sprint("device", i), m))
 			time.Sleep(10 * time.Second)
 		}
-		require.Greater(t, c.Node(1).Broker().Metrics().BacklogBytes, int64((woken-2)*messages*size))
+		// The broadcasts count once, on the devices' node. Each device's own message is behind them.
+		require.Greater(t, c.Node(0).Broker().Metrics().BacklogBytes, int64(messages*size))
+		require.Greater(t, c.Node(1).Broker().Metrics().BacklogBytes, int64((woken-2)*128))
 		c.Stop(1)
 		used := int64(0)
 		require.NoError(t, filepath.Walk(c.Dir(1),

@@ -114,7 +114,7 @@ func TestReplicasLeaveNothingBehind(t *testing.T) {
 			})
 		}))
 		require.Equal(t, []string{
-			"cluster generation", "cluster holder", "cluster leased", "cluster level",
+			"cluster generation", "cluster holder", "cluster leased", "cluster level", "cluster runs",
 			"tables /", "tables shoal.clock/correction", // they belong to no replica
 		}, keys)
 		c.StartAgain(0)

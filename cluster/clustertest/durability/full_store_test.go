@@ -14,13 +14,13 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// Only the subscriber's node may know that the store is full. A QoS 2 message that nobody has got
-// is refused in the PUBREC. If another subscriber has it, the reason comes in a DISCONNECT.
+// The publisher's node refuses a message for a session on another node, so that no subscriber gets
+// it. A repetition is held, because an earlier copy may have reached some of them.
 func TestQoS2PublisherIsToldThatTheStoreIsFull(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		store := clustertest.NewSharedStorage()
-		c := clustertest.New(t, 3, clustertest.WithSharedStorage(store))
+		c := clustertest.New(t, 3, refusalCodes(), clustertest.WithSharedStorage(store))
 		connect := func(node int, id string, expiry uint32) *mqtttest.Client {
 			client := mqtttest.New(t, c.Dial(t, node), packets.V5)
 			p := packets.Connect{ClientID: id}
@@ -39,20 +39,17 @@ func TestQoS2PublisherIsToldThatTheStoreIsFull(t *testing.T) {
 		for range 3 {
 			require.Equal(t, packets.QuotaExceeded, pub.Publish(2, "alone", "refused"))
 		}
-		pub.PublishAsync(&packets.Publish{TopicName: "both", Payload: []byte("in doubt"), QoS: 2})
-		d := mqtttest.Expect[*packets.Disconnect](pub)
-		require.True(t, d.ReasonCode.IsError())
-		require.Contains(t, d.Properties.ReasonString.Value, "send it again")
-		present.ExpectPublish("both", "in doubt")
-
-		store.Fill(false)
-		time.Sleep(3 * time.Second)
-		pub = connect(1, "pub", 3600)
+		require.Equal(t, packets.QuotaExceeded, pub.Publish(2, "both", "refused"))
 		again := &packets.Publish{
-			TopicName: "both", Payload: []byte("in doubt"), QoS: 2, Dup: true, PacketID: 4,
+			TopicName: "both", Payload: []byte("in doubt"), QoS: 2, Dup: true, PacketID: 5,
 		}
 		pub.Send(again)
+		pub.ExpectNothing(5 * time.Second)
+		present.ExpectQuiet()
+
+		store.Fill(false)
 		require.Equal(t, packets.Success, pub.Published(again))
+		present.ExpectPublish("both", "in doubt")
 		present.ExpectQuiet()
 		absent = connect(0, "absent", 3600)
 		absent.ExpectPublish("both", "in doubt")

@@ -36,7 +36,10 @@ func insist(t *testing.T, c *clustertest.Cluster, node int, v packets.Version, t
 		}
 		pub.SendRaw(all)
 		for range topics {
-			p, _ := pub.Read(mqtt.Timeout)
+			p, err := pub.Read(time.Second)
+			if err != nil { // the connection has ended, or the message is held
+				break
+			}
 			if answer, ok := p.(*packets.PubAck); ok && !answer.ReasonCode.IsError() {
 				topics[answer.PacketID-1] = ""
 			}
