@@ -150,6 +150,14 @@ func TestSessionPresentSaysWhetherRedisHasGoneBack(t *testing.T) {
 		s.Kill()
 		s.Start()
 	}
+	// nextRuns waits for a new record of the server's runs, which a node writes in the background.
+	nextRuns := func(s *setUp, before string) (runs string) {
+		require.Eventually(s.T, func() bool {
+			runs = s.server.RedisText("HGET", "shoal:{cluster}:entries", "runs")
+			return len(runs) > 20 && runs != before
+		}, timelimit.Of(time.Minute), 50*time.Millisecond)
+		return runs
+	}
 	late := func(s *setUp) {
 		s.c.publish("late")
 		s.c.stop()
@@ -172,9 +180,11 @@ func TestSessionPresentSaysWhetherRedisHasGoneBack(t *testing.T) {
 		}},
 		"restart of the broker": {true, late},
 		"restart of Redis under a running broker": {true, func(s *setUp) {
+			before := nextRuns(s, "")
 			must(s.T, s.server, "SAVE")
 			restart(s.server)
 			s.c.connect(0, "sub", false).Disconnect()
+			nextRuns(s, before)
 			late(s)
 		}},
 		"failover": {true, func(s *setUp) {
@@ -190,6 +200,7 @@ func TestSessionPresentSaysWhetherRedisHasGoneBack(t *testing.T) {
 			s.c = start(s.server)
 			s.c.leaveSubscriber()
 			s.c.publish("early")
+			nextRuns(s, "")
 			tc.happens(s)
 			s.c = start(s.server)
 			sub := s.c.dial(0)
