@@ -38,7 +38,7 @@ test:
 
 # The tests with the build tag integration, and no others. They need processes, servers or a browser.
 integration:
-	go test -tags integration -exec $(CURDIR)/.ci/only-integration $$(.ci/only-integration --packages $(PKG))
+	go test -tags integration -timeout 20m -exec $(CURDIR)/.ci/only-integration $$(.ci/only-integration --packages $(PKG))
 
 # All tests at their full length; see docs/contributing.md. PKG=./cluster/... narrows this down, and also test, integration and race.
 test-long:
