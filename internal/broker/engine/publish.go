@@ -106,7 +106,8 @@ func (c *Conn) receivePublish(batch *Batch, p *packets.Publish, size int) *connE
 	}
 	if p.QoS == 2 || p.QoS == 1 && !batch.run.begin() {
 		batch.endRun()
-		if m.exchange = c.beginExchange(batch, p); m.exchange.over {
+		m.exchange = c.beginExchange(batch, p)
+		if m.exchange.over {
 			return m.exchange.end
 		}
 	}

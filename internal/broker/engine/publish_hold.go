@@ -298,7 +298,8 @@ func (c *Conn) publishHeld(batch *Batch, e *heldMessage) *connEnd {
 	if e.refusal != nil {
 		return c.refusePublish(batch, m.packet, e.refusal)
 	}
-	if m.exchange = c.resumeExchange(m.packet); m.exchange.over {
+	m.exchange = c.resumeExchange(m.packet)
+	if m.exchange.over {
 		return m.exchange.end
 	}
 	return c.publish(batch, m)

@@ -258,7 +258,7 @@ type Customs struct {
 	QueueQoS0Messages          bool   `key:"queue-qos0-messages" empty:"allowed" doc:"keep messages of QoS 0 for a persistent session while its client is away"`
 	NoWillOnTakeover           bool   `key:"no-will-on-takeover" empty:"allowed" doc:"do not publish the will of a connection that is closed because the same client has connected again"`
 	CheckRetainSource          bool   `key:"check-retain-source" empty:"refused" doc:"send a retained message to new subscribers only if its publisher is still allowed to publish it"`
-	RefusalCodes               bool   `key:"refusal-codes" empty:"allowed" doc:"answer a message of MQTT 5 with 0x97 or 0x83 if there is no room or the store fails, instead of holding it until it can be accepted; the publisher must then publish it anew"`
+	RefusalCodes               bool   `key:"refusal-codes" empty:"allowed" doc:"answer a message of MQTT 5 with 0x97 or 0x83 if there is no space or the store fails, instead of holding it until it can be accepted; the publisher must then publish it anew"`
 	StrictReceiveMaximum       bool   `key:"strict-receive-maximum" empty:"allowed" doc:"disconnect an MQTT 5 client that exceeds the Receive Maximum, even if it could be slowed down"`
 	KeepSessionsOfDeletedUsers bool   `key:"keep-sessions-of-deleted-users" empty:"allowed" doc:"refuse another user with the client ID of a session even if the user who created it was deleted"`
 	EndDeniedSubscriptions     bool   `key:"end-denied-subscriptions" empty:"allowed" doc:"end a subscription that the access rules no longer allow, instead of suspending it until they do"`
