@@ -48,9 +48,10 @@ test-long:
 race:
 	CGO_ENABLED=1 go test -tags integration -race -timeout 30m $(RACEFLAGS) $(PKG)
 
-# Type-checks all packages and their libraries for PLATFORMS, in seconds.
+# Type-checks all packages and their libraries for PLATFORMS, in seconds, and compiles the root package for MIPS.
 platforms:
 	go test -count=1 -run '^TestPlatforms$$' ./internal/tests/repotest -platforms '$(PLATFORMS)'
+	CGO_ENABLED=0 GOOS=linux GOARCH=mipsle go build .
 
 # Compiles and links everything for PLATFORMS. The first time, that takes minutes for each.
 cross:
@@ -107,9 +108,26 @@ $(TOOLS)/actionlint-$(ACTIONLINT):
 test-386:
 	GOARCH=386 go test -tags integration -short ./bridge/internal/expression ./packets ./topics ./internal/base/codec ./internal/tests/brokertest
 
+# The rules of MQTT, the contract of the disk store, and restarts after a kill, for ARM under qemu-user.
+# `.ci/install emulators` installs that. The first time, each platform takes minutes to compile.
+.PHONY: test-emulated footprint
+EMULATED ?= linux/arm64 linux/arm
+test-emulated:
+	@set -e; for platform in $(EMULATED); do \
+		echo "$$platform"; \
+		CGO_ENABLED=0 GOOS=$${platform%/*} GOARCH=$${platform#*/} GOARM=7 SHOAL_TEST_LONG=all SHOAL_TEST_STRETCH=5 SHOAL_TEST_KILLS=4 \
+			go test -tags integration -gcflags=all=-dwarf=false -timeout 20m -exec $(CURDIR)/.ci/emulate ./storage/disk \
+			-run '^Test(Behaviour|Contract|Killed.*|Lock|EmptyDirectory)$$'; \
+	done
+
+# Compares the sizes and the idle memory of three programs with the README. It needs Linux on amd64.
+footprint:
+	go test -count=1 -run '^TestFootprint$$' -v ./internal/tests/repotest -footprint
+
 # Each checkout has a cache of its own: a common one repeats findings with the paths of other checkouts, which no exclusion matches.
+# The linter needs less CPU if it collects its garbage less often.
 lint: tools
-	GOLANGCI_LINT_CACHE=$(TOOLS)/lint-cache/$(subst /,-,$(CURDIR)) $(TOOLS)/golangci-lint run $(ALL)
+	GOGC=400 GOMEMLIMIT=5GiB GOLANGCI_LINT_CACHE=$(TOOLS)/lint-cache/$(subst /,-,$(CURDIR)) $(TOOLS)/golangci-lint run $(ALL)
 
 # Checks the dashboard's JavaScript against the types of the HTTP API. It needs npm. After a change of the API, run UPDATE=1 go test ./admin first.
 types: $(TOOLS)/typescript-$(TYPESCRIPT)
@@ -171,7 +189,7 @@ chaos-pauses:
 	go run ./cluster/clustertest/nemesis/internal/pauses $(BIN)/pauses
 	CHAOS_PAUSES=$(BIN)/pauses/log CHAOS_TIME=$(CHAOSTIME) go test -tags integration -vet=off -overlay $(BIN)/pauses/overlay.json -count=1 -failfast -timeout 24h -run '^TestNewSeeds$$' -v ./cluster/clustertest/nemesis
 
-# Random faults against three processes of examples/cluster, in real time, for CHAOSTIME in total, with files, with Redis and with a Redis Cluster. As root on Linux each has a host of its own, a network namespace, with
+# Random faults against three processes of cmd/shoal, in real time, for CHAOSTIME in total, with files, with Redis and with a Redis Cluster. As root on Linux each has a host of its own, a network namespace, with
 # links that lose packets; elsewhere there are proxies between them. CHAOS_KINDS, CHAOS_STORE, CHAOS_TOPOLOGY, CHAOS_SEED and CHAOS_PROXIES narrow it down.
 chaos-processes:
 	CHAOS_TIME=$(CHAOSTIME) go test -tags integration -count=1 -timeout 24h -run '^TestChaos$$' -v ./internal/dev/processtest

@@ -15,14 +15,12 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/ack"
-	"github.com/shoalmq/shoal/internal/base/advice"
 	"github.com/shoalmq/shoal/internal/base/clock"
-	"github.com/shoalmq/shoal/internal/base/disposable"
+	"github.com/shoalmq/shoal/internal/base/clusterapi"
+	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/guard"
-	"github.com/shoalmq/shoal/internal/base/secrets"
-	"github.com/shoalmq/shoal/internal/base/wrapped"
-	"github.com/shoalmq/shoal/internal/broker/backlog"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/node"
 	"github.com/shoalmq/shoal/internal/operate/reshape"
@@ -266,9 +264,9 @@ func newNode(cfg engine.Config, c Cluster) *engine.Broker {
 		most := l.MaxCommand()
 		cfg.MaxCommand = func() int { return most }
 	}
-	cfg.SecretFingerprints = secrets.Of(c)
+	cfg.SecretFingerprints = clusterapi.SecretsOf(c)
 	replicator := adaptCluster(&cfg, guarded)
-	if log := disposable.Of(c); log != nil {
+	if log := clusterapi.StatelessLogOf(c); log != nil {
 		return node.NewReplica(cfg, replicator, log)
 	}
 	return node.New(cfg, replicator)
@@ -373,7 +371,7 @@ type stateMachineAdapter struct {
 
 // UseSpool and the other methods of node.Spooler are for package cluster alone.
 func (a stateMachineAdapter) UseSpool(store Storage, damaged func(error)) error {
-	if file, ok := store.(backlog.RoomFile); ok {
+	if file, ok := store.(limits.CapacityFile); ok {
 		a.UseRoomFile(file)
 	}
 	return a.Spooler.UseSpool(adaptStorage(store, a.log), damaged)
@@ -412,7 +410,7 @@ type guardedCluster struct {
 	sharesStore bool
 }
 
-const reasonPanicked = "the Replicator of this node has panicked" + advice.RestartNode
+const reasonPanicked = "the Replicator of this node has panicked" + errs.RestartNode
 
 var errPanicked = fmt.Errorf("%w: %s", ErrNotReplicated, reasonPanicked)
 
@@ -590,8 +588,8 @@ func (g *guardedCluster) Now() (now time.Time) {
 	return now
 }
 
-// guardedMachine is the program's wrapper of the StateMachine, as package cluster calls it. After a
-// panic it applies nothing more and takes no snapshot, so a restart finds the state whole.
+// guardedMachine is the application's wrapper of the StateMachine, as package cluster calls it.
+// After a panic it applies nothing more and takes no snapshot, so a restart finds the state whole.
 type guardedMachine struct {
 	wrapper        StateMachine
 	cluster        *guardedCluster
@@ -647,7 +645,8 @@ func (m guardedMachine) ServingChanged(serving bool) {
 	}
 }
 
-// What follows restores what a program hides when it wraps package cluster or the StateMachine.
+// What follows restores what an application hides when it wraps package cluster or the
+// StateMachine.
 
 // spooler is raftlog.Spooler, with which package cluster keeps backlogs on its disk.
 type spooler interface {
@@ -658,13 +657,13 @@ type spooler interface {
 	SpooledBytes() int64
 }
 
-// throughWrappers returns the context for Replicator.Start; see package wrapped.
+// throughWrappers returns the context for Replicator.Start; see clusterapi/wrapped.go.
 func (g *guardedCluster) throughWrappers(ctx context.Context, own stateMachineAdapter,
 ) context.Context {
 	if g.sharesStore {
-		ctx = wrapped.WithSharedStore(ctx)
+		ctx = clusterapi.WithSharedStore(ctx)
 	}
-	return wrapped.With(ctx, func(sm StateMachine, level func() int) StateMachine {
+	return clusterapi.WithConnect(ctx, func(sm StateMachine, level func() int) StateMachine {
 		g.hiddenLevel.Store(&level)
 		if _, isOwn := sm.(stateMachineAdapter); isOwn {
 			return sm
@@ -703,7 +702,7 @@ func (g *guardedCluster) levelBehindWrapper() int {
 	if get == nil {
 		return 0
 	}
-	if level := (*get)(); level >= wrapped.Level {
+	if level := (*get)(); level >= clusterapi.WrappedLevel {
 		return level
 	}
 	return 0

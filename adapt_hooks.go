@@ -15,10 +15,8 @@ import (
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/broker/engine"
-	"github.com/shoalmq/shoal/internal/broker/recheck"
-	"github.com/shoalmq/shoal/internal/broker/rights"
-	"github.com/shoalmq/shoal/internal/broker/streamname"
-	"github.com/shoalmq/shoal/internal/broker/tenancy"
+	"github.com/shoalmq/shoal/internal/broker/inproc"
+	"github.com/shoalmq/shoal/internal/state/naming"
 	"github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/transport/listen"
 	"github.com/shoalmq/shoal/packets"
@@ -98,9 +96,9 @@ func (h *hooks) add(option string, v any) (found bool, err error) {
 	if reserver, ok := v.(TopicReserver); ok {
 		r.found = true
 		for _, level := range reserver.ReservedTopics() {
-			if word, ok := strings.CutPrefix(level, "$"); !ok || validateName(word) != nil {
+			if word, ok := strings.CutPrefix(level, "$"); !ok || naming.ValidateName(word) != nil {
 				r.errs = append(r.errs, fmt.Errorf(`shoal: %s: %T reserves %q; use one level `+
-					`that begins with "$"`, option, v, level))
+					`that starts with "$"`, option, v, level))
 			}
 			h.reserved = append(h.reserved, level)
 		}
@@ -153,8 +151,8 @@ func take[T any](r *registration, list *[]T) {
 	}
 }
 
-// takeLater is take for a hook that was added after a release. A program of that time may have a
-// method with its name and another purpose. So a method is a mistake only if it takes the Event.
+// takeLater is take for a hook that was added after a release. An application of that time may have
+// a method with its name and another purpose. So a method is a mistake only if it takes the Event.
 func takeLater[Event, T any](r *registration, list *[]T) {
 	t := reflect.TypeOf(r.value)
 	event := reflect.TypeFor[Event]()
@@ -174,7 +172,8 @@ func takeLater[Event, T any](r *registration, list *[]T) {
 }
 
 // methodsOfHooks returns the types of the methods of t that have the name of a hook's method. The
-// names are constants because the linker would otherwise keep all exported methods in the program.
+// names are constants because the linker would otherwise keep all exported methods in the
+// application.
 func methodsOfHooks(t reflect.Type) map[string]reflect.Type {
 	found := make(map[string]reflect.Type)
 	add := func(m reflect.Method, ok bool) {
@@ -324,7 +323,7 @@ func (h *hooks) interceptConnect(ctx context.Context, c engine.ClientInfo, p *pa
 	}
 	if len(e.Rewrites)+len(e.Subscriptions) > 0 {
 		settings.Topics = &session.Topics{
-			Subscriptions: slices.Clone(e.Subscriptions), HeadOf: streamname.HeadOf,
+			Subscriptions: slices.Clone(e.Subscriptions), HeadOf: naming.StreamHeadOf,
 		}
 		settings.Topics.SetRewrites(slices.DeleteFunc(slices.Clone(e.Rewrites),
 			func(r *topics.Rewrite) bool { return r == nil }))
@@ -351,7 +350,7 @@ func (h *hooks) interceptPublish(ctx context.Context, c engine.ClientInfo, p *pa
 	m := &e.Message
 	m.TopicName, m.Payload, m.QoS, m.Retain = p.TopicName, p.Payload, p.QoS, p.Retain
 	m.Properties = p.Properties
-	m.Publisher = c.ClientID
+	m.Publisher, m.User = c.ClientID, c.Principal.User()
 	if p.QoS > 0 {
 		e.PacketID = p.PacketID
 	}
@@ -434,12 +433,39 @@ type handler struct {
 	handle func(context.Context, string, *PublishEvent) error
 }
 
+// propertySource has the arguments of WithUserProperties.
+type propertySource struct {
+	filters []string
+	add     func(Message) []packets.UserProperty
+}
+
+// engineProperties checks and converts the arguments of WithUserProperties.
+func engineProperties(list []propertySource) (all []engine.PropertySource, err error) {
+	for _, s := range list {
+		if s.add == nil {
+			err = errors.Join(err, errors.New("shoal: WithUserProperties: the function is nil"))
+		}
+		for _, f := range s.filters {
+			if wrong := topics.ValidateFilter(f); wrong != nil {
+				err = errors.Join(err, fmt.Errorf("shoal: WithUserProperties: %q: %w", f, wrong))
+			}
+		}
+		add := func(m engine.Message, arrived int64) []packets.UserProperty {
+			public := publicMessage(&m)
+			public.delivery = inproc.Finished(inproc.Stamp{Arrived: arrived})
+			return s.add(public)
+		}
+		all = append(all, engine.PropertySource{Filters: s.filters, For: add})
+	}
+	return all, err
+}
+
 // engineHandlers checks and converts the arguments of WithPublishHandler.
 func engineHandlers(list []handler) (all map[string]engine.Handler, err error) {
 	for _, h := range list {
 		word, ok := strings.CutPrefix(h.name, "$")
-		if !ok || validateName(word) != nil || word == "SYS" || word == "share" || word == "shoal" ||
-			all[h.name] != nil || h.handle == nil {
+		if !ok || naming.ValidateName(word) != nil || word == "SYS" || word == "share" ||
+			word == "shoal" || all[h.name] != nil || h.handle == nil {
 			err = errors.Join(err, fmt.Errorf("shoal: WithPublishHandler(%q): it needs a function, and "+
 				`a name such as "$later" that neither the broker nor another handler uses`, h.name))
 			continue
@@ -483,7 +509,7 @@ func accessOf(a Authenticator) (access.Funcs, error) {
 	if a, ok := a.(PrincipalFinder); ok {
 		funcs.FindPrincipal = func(ctx context.Context, clientID string, named *access.Principal,
 		) (*access.Principal, error) {
-			tenant, _ := tenancy.Split(clientID)
+			tenant, _ := naming.SplitTenant(clientID)
 			p, err := a.FindPrincipal(ctx, publicPrincipalIn(tenant, named))
 			if err != nil || p == nil {
 				return nil, cmp.Or(err, errors.ErrUnsupported)
@@ -499,7 +525,7 @@ func accessOf(a Authenticator) (access.Funcs, error) {
 			return (*access.Realm)(a.RealmOf(publicPrincipal(named)))
 		}
 	}
-	funcs.Links = recheck.LinksOf(a)
+	funcs.Links = access.LinksOf(a)
 	if a, ok := a.(EnhancedAuthenticator); ok {
 		funcs.Methods = slices.Clone(a.AuthenticationMethods())
 		funcs.Begin = func(ctx context.Context, c access.Credentials,
@@ -528,6 +554,7 @@ func authenticateWith(a Authenticator,
 		converted := lastNameless.Load()
 		if converted == nil || converted.Public != p {
 			converted = enginePrincipal(p, credentials)
+			converted.IsVerified = converted.IsVerified && !isAnonymous(a, converted, credentials)
 			if converted.Name == "" {
 				lastNameless.Store(converted)
 			}
@@ -557,7 +584,7 @@ var errForeignPage = &Error{
 
 // publicRequest converts a request to the names within the client's tenant.
 func publicRequest(r *access.Request) *AccessRequest {
-	tenant, id := tenancy.Split(r.ClientID)
+	tenant, id := naming.SplitTenant(r.ClientID)
 	prefix := strings.TrimSuffix(r.ClientID, id)
 	topic, within := strings.CutPrefix(r.Topic, prefix)
 	if !within {
@@ -619,7 +646,8 @@ func enginePrincipal(p *Principal, c *Credentials) *access.Principal {
 	return &access.Principal{
 		Name: p.Name, Expires: p.Expires, ClientID: p.ClientID, MountPoint: p.MountPoint,
 		Tenant: p.Tenant, Limits: p.Limits.toEngine(), Realm: (*access.Realm)(p.Realm), Public: p,
-		IsFindable: rights.IsFindable(p, p.Data), Standing: standing,
+		IsFindable: access.IsFindable(p, p.Data), Standing: standing,
+		IsVerified: !standing.IsAnonymous && !access.IsUnverified(p.Data),
 	}
 }
 
@@ -642,7 +670,7 @@ func publicPrincipalIn(tenant string, p *access.Principal) *Principal {
 }
 
 func publicClient(c *engine.ClientInfo) ClientInfo {
-	tenant, _ := tenancy.Split(c.ClientID)
+	tenant, _ := naming.SplitTenant(c.ClientID)
 	return ClientInfo{
 		ClientID: c.ClientID, Principal: publicPrincipalIn(tenant, c.Principal), Version: c.Version,
 		RemoteAddr: c.RemoteAddr, Listener: c.Listener, Tenant: cmp.Or(tenant, c.Tenant),

@@ -5,7 +5,7 @@ import (
 	"iter"
 	"slices"
 
-	"github.com/shoalmq/shoal/internal/broker/view"
+	"github.com/shoalmq/shoal/internal/broker/monitor"
 	"github.com/shoalmq/shoal/internal/operate/inspect"
 	"github.com/shoalmq/shoal/internal/operate/reshape"
 )
@@ -71,7 +71,7 @@ func inspectError(err error) error {
 	return publicError(err)
 }
 
-func publicListedClient(c view.Client) Client {
+func publicListedClient(c monitor.Client) Client {
 	return Client{
 		ClientID: c.ClientID, Node: c.Node, State: ClientState(c.State), User: c.User,
 		Program: c.Program, Address: c.Address, Listener: c.Listener, Version: c.Version,
@@ -85,7 +85,7 @@ func publicListedClient(c view.Client) Client {
 	}
 }
 
-func publicClientSubscription(s view.ClientSubscription) ClientSubscription {
+func publicClientSubscription(s monitor.ClientSubscription) ClientSubscription {
 	return ClientSubscription{
 		ClientID: s.ClientID, Node: s.Node, State: ClientState(s.State),
 		TopicFilter: s.TopicFilter, QoS: s.QoS, NoLocal: s.NoLocal,
@@ -94,7 +94,7 @@ func publicClientSubscription(s view.ClientSubscription) ClientSubscription {
 	}
 }
 
-func publicQueuedMessage(m view.QueuedMessage) QueuedMessage {
+func publicQueuedMessage(m monitor.QueuedMessage) QueuedMessage {
 	return QueuedMessage{
 		MessageInfo: MessageInfo(m.MessageInfo), InFlight: m.InFlight, PacketID: m.PacketID,
 		Group: m.Group,

@@ -7,7 +7,10 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"os"
 	"reflect"
+	"regexp"
+	"strings"
 	"testing"
 	"time"
 
@@ -18,18 +21,15 @@ import (
 	"github.com/shoalmq/shoal/internal/base/guard"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/access"
-	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/broker/deadletters"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/membership"
+	"github.com/shoalmq/shoal/internal/broker/monitor"
 	"github.com/shoalmq/shoal/internal/broker/sharing"
-	"github.com/shoalmq/shoal/internal/broker/trace"
-	"github.com/shoalmq/shoal/internal/broker/view"
-	"github.com/shoalmq/shoal/internal/operate/bridges"
 	"github.com/shoalmq/shoal/internal/operate/inspect"
-	"github.com/shoalmq/shoal/internal/operate/rebalance"
 	"github.com/shoalmq/shoal/internal/operate/reshape"
+	"github.com/shoalmq/shoal/internal/operate/wiring"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -88,77 +88,82 @@ func requireCopiesAll[From, To any](t *testing.T, convert func(*From) To, except
 }
 
 func TestConversionsCopyEveryField(t *testing.T) {
-	requireCopiesAll(t, (*Message).toEngine)
-	requireCopiesAll(t, publicMessage)
+	requireCopiesAll(t, (*Message).receivedToEngine, "OnBehalfOf")
+	requireCopiesAll(t, publicMessage, "OnBehalfOf")
 	requireCopiesAll(t, (*Durabilities).toEngine)
 	requireCopiesAll(t, (*Limits).toEngine)
-	requireCopiesAll(t, func(l *limits.Limits) Limits { return publicLimits(*l) })
 	requireCopiesAll(t, (*ClientLimits).toEngine)
 	requireCopiesAll(t, (*ConnectionLimits).toEngine)
 	requireCopiesAll(t, (*RateLimits).toEngine)
 	requireCopiesAll(t, (*Refusal).toEngine)
-	requireCopiesAll(t, func(s *bridges.Status) BridgeStatus { return publicBridgeStatus(*s) })
-	requireCopiesAll(t, func(m *metrics.Snapshot) Metrics { return publicMetrics(*m) })
-	requireCopiesAll(t, func(c *view.Client) Client { return publicListedClient(*c) })
-	requireCopiesAll(t, func(s *view.ClientSubscription) ClientSubscription {
+	requireCopiesAll(t, func(c *monitor.Client) Client { return publicListedClient(*c) })
+	requireCopiesAll(t, func(s *monitor.ClientSubscription) ClientSubscription {
 		return publicClientSubscription(*s)
 	})
-	requireCopiesAll(t, func(m *view.QueuedMessage) QueuedMessage { return publicQueuedMessage(*m) })
+	requireCopiesAll(t, func(m *monitor.QueuedMessage) QueuedMessage { return publicQueuedMessage(*m) })
 	requireCopiesAll(t, func(l *inspect.DeadLetter) DeadLetter { return publicDeadLetter(*l) })
+}
+
+// Each reason of package metrics has its row there, and a public constant with the same name and
+// value. The alert rule has the reasons that alert.
+func TestDropReasons(t *testing.T) {
+	find := func(path, pattern string) map[string]string {
+		text, err := os.ReadFile(path)
+		require.NoError(t, err)
+		found := make(map[string]string)
+		for _, m := range regexp.MustCompile(pattern).FindAllStringSubmatch(string(text), -1) {
+			found[m[1]] = m[2]
+		}
+		return found
+	}
+	const constant = `(Drop\w+) +DropReason = "(\w+)"`
+	reasons := find("internal/base/metrics/drop.go", constant)
+	require.Equal(t, reasons, find("message.go", constant), "the constants in message.go")
+	require.Len(t, metrics.Drops, len(reasons), "the rows of metrics.Drops")
+	var alerting []string
+	for reason, info := range metrics.Drops {
+		if info.Alerts {
+			alerting = append(alerting, string(reason))
+		}
+	}
+	rule := find("examples/deploy/monitoring/alerts.yml", `(ShoalMessagesDropped)\n.*reason=~"(.*?)"`)
+	require.ElementsMatch(t, alerting, strings.Split(rule["ShoalMessagesDropped"], "|"), "alerts.yml")
 }
 
 // The adapters convert enumerations by their values.
 func TestConstantsEqualTheInternalOnes(t *testing.T) {
 	for public, internal := range map[any]any{
-		DropExpired:         metrics.DropExpired,
-		DropTooLarge:        metrics.DropTooLarge,
-		DropQueueFull:       metrics.DropQueueFull,
-		DropSlowConsumer:    metrics.DropSlowConsumer,
-		DropRefused:         metrics.DropRefused,
-		DropSessionEnded:    metrics.DropSessionEnded,
-		DropPeerQueueFull:   metrics.DropPeerQueueFull,
-		DropNotServing:      metrics.DropNotServing,
-		DropStoreAway:       metrics.DropStoreAway,
-		DropNotAuthorized:   metrics.DropNotAuthorized,
-		DropRateLimited:     metrics.DropRateLimited,
-		DropIntercepted:     metrics.DropIntercepted,
-		DropBrokerFull:      metrics.DropBrokerFull,
-		DropMemory:          metrics.DropMemory,
-		DropBacklogFull:     metrics.DropBacklogFull,
-		DropOverLimit:       metrics.DropOverLimit,
-		DropDeadLettersFull: metrics.DropDeadLettersFull,
-		BridgeWaiting:       bridges.Waiting,
-		BridgeStandby:       bridges.Standby,
-		BridgeRunning:       bridges.Running,
-		BridgeFailed:        bridges.Failed,
-		BridgeStopped:       bridges.Stopped,
-		RetryNever:          deadletters.RetryNever,
-		RetryInDoubt:        deadletters.RetryInDoubt,
-		RetryAlways:         deadletters.RetryAlways,
-		DropOffline:         metrics.DropOffline,
-		QueueWait:           limits.QueueWait,
-		QueueDropNewest:     limits.QueueDropNewest,
-		QueueDropOldest:     limits.QueueDropOldest,
-		DurabilityDefault:   ack.DurabilityDefault,
-		DurabilityMemory:    ack.DurabilityMemory,
-		DurabilityQuorum:    ack.DurabilityQuorum,
-		DurabilityFsync:     ack.DurabilityFsync,
-		SharedLocalFirst:    sharing.LocalFirst,
-		SharedRoundRobin:    sharing.RoundRobin,
-		SharedRandom:        sharing.Random,
-		SharedSticky:        sharing.Sticky,
-		SharedByClient:      sharing.ByClient,
-		SharedLeastLoaded:   sharing.LeastLoaded,
-		RateWait:            admission.RateWait,
-		RateRefuse:          admission.RateRefuse,
-		RateDisconnect:      admission.RateDisconnect,
-		ActionPublish:       access.ActionPublish,
-		ActionSubscribe:     access.ActionSubscribe,
-		SessionsInLog:       membership.SessionsInLog,
-		SessionsInStore:     membership.SessionsInStore,
-		AttributeRun:        membership.AttributeRun,
-		AttributeSessions:   membership.AttributeSessions,
-		DefaultDrainRate:    engine.DefaultDrainRate,
+		BridgeWaiting:     wiring.BridgeWaiting,
+		BridgeStandby:     wiring.BridgeStandby,
+		BridgeRunning:     wiring.BridgeRunning,
+		BridgeFailed:      wiring.BridgeFailed,
+		BridgeStopped:     wiring.BridgeStopped,
+		RetryNever:        deadletters.RetryNever,
+		RetryInDoubt:      deadletters.RetryInDoubt,
+		RetryAlways:       deadletters.RetryAlways,
+		QueueWait:         limits.QueueWait,
+		QueueDropNewest:   limits.QueueDropNewest,
+		QueueDropOldest:   limits.QueueDropOldest,
+		DurabilityDefault: ack.DurabilityDefault,
+		DurabilityMemory:  ack.DurabilityMemory,
+		DurabilityQuorum:  ack.DurabilityQuorum,
+		DurabilityFsync:   ack.DurabilityFsync,
+		SharedLocalFirst:  sharing.LocalFirst,
+		SharedRoundRobin:  sharing.RoundRobin,
+		SharedRandom:      sharing.Random,
+		SharedSticky:      sharing.Sticky,
+		SharedByClient:    sharing.ByClient,
+		SharedLeastLoaded: sharing.LeastLoaded,
+		RateWait:          limits.RateWait,
+		RateRefuse:        limits.RateRefuse,
+		RateDisconnect:    limits.RateDisconnect,
+		ActionPublish:     access.ActionPublish,
+		ActionSubscribe:   access.ActionSubscribe,
+		SessionsInLog:     membership.SessionsInLog,
+		SessionsInStore:   membership.SessionsInStore,
+		AttributeRun:      membership.AttributeRun,
+		AttributeSessions: membership.AttributeSessions,
+		DefaultDrainRate:  engine.DefaultDrainRate,
 	} {
 		require.EqualValues(t, internal, public)
 	}
@@ -201,6 +206,12 @@ func TestErrorsMatchOnBothSides(t *testing.T) {
 // Package reshape converts these types, and would panic or mix up fields if they differed.
 func TestReshapedTypesHaveTheSameFields(t *testing.T) {
 	require.NoError(t, errors.Join(
+		reshape.Check[Limits, limits.Limits](),
+		reshape.Check[ConnectionLimits, limits.ConnectionLimits](),
+		reshape.Check[RateLimits, limits.RateLimits](),
+		reshape.Check[Durabilities, ack.Durabilities](),
+		reshape.Check[Metrics, metrics.Snapshot](),
+		reshape.Check[BridgeStatus, wiring.BridgeStatus](),
 		reshape.Check[ClientQuery, inspect.ClientQuery](),
 		reshape.Check[QueueQuery, inspect.QueueQuery](),
 		reshape.Check[DeadLetterQuery, inspect.DeadLetterQuery](),
@@ -208,13 +219,13 @@ func TestReshapedTypesHaveTheSameFields(t *testing.T) {
 		reshape.Check[SubscriptionQuery, inspect.SubscriptionQuery](),
 		reshape.Check[FilterQuery, inspect.FilterQuery](),
 		reshape.Check[RetainedQuery, inspect.RetainedQuery](),
-		reshape.Check[ClientDetail, view.ClientDetail](),
+		reshape.Check[ClientDetail, monitor.ClientDetail](),
 		reshape.Check[SharedGroup, inspect.SharedGroup](),
 		reshape.Check[ClusterStatus, inspect.ClusterStatus](),
-		reshape.Check[RebalanceStatus, rebalance.Status](),
+		reshape.Check[RebalanceStatus, inspect.RebalanceStatus](),
 		reshape.Check[UnansweredError, inspect.UnansweredError](),
 		reshape.Check[Explanation, inspect.Explanation](),
-		reshape.Check[TraceEvent, trace.Event](),
+		reshape.Check[TraceEvent, monitor.TraceEvent](),
 		reshape.Check[ClusterReport, membership.Report](),
 	))
 }

@@ -10,24 +10,25 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/memory"
-	"github.com/shoalmq/shoal/internal/base/metrics"
-	"github.com/shoalmq/shoal/internal/broker/admission"
+	"github.com/shoalmq/shoal/internal/broker/bans"
 	"github.com/shoalmq/shoal/internal/broker/deadletters"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/sharing"
-	"github.com/shoalmq/shoal/internal/operate/bridges"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
-	"github.com/shoalmq/shoal/internal/operate/services"
+	"github.com/shoalmq/shoal/internal/operate/reshape"
 	"github.com/shoalmq/shoal/internal/operate/wiring"
+	"github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
 )
 
 // Public types are declared in this package, so that their documentation shows their fields. The
 // internal packages have their own types, and the functions here convert between the two where a
-// Go conversion cannot. TestConversionsCopyEveryField fails if one of them forgets a field.
+// Go conversion cannot. Settings and figures are converted by package reshape, which needs the same
+// fields in the same order. What each message or login needs is written out, because that is
+// faster. The tests in adapt_test.go fail if a type lacks a field, or a function forgets one.
 
-// engineConfig converts the options, except for those that call code of the program.
+// engineConfig converts the options, except for those that call code of the application.
 func engineConfig(c *config) engine.Config {
 	_, anonymous := c.auth[0].(anonymous)
 	log := cmp.Or(c.logger, slog.New(slog.DiscardHandler))
@@ -49,12 +50,12 @@ func engineConfig(c *config) engine.Config {
 		Limits:           c.limits.toEngine(),
 		ConnectionLimits: c.connLimits.toEngine(),
 		RateLimits:       c.rateLimits.toEngine(),
-		Flapping:         (*admission.Flapping)(c.flapping),
+		Flapping:         (*bans.Flapping)(c.flapping),
 		Totals:           limits.Total(c.totals),
-		Unwrap:           bridges.Unwrap,
+		Unwrap:           wiring.UnwrapBridge,
 		DeadLetterBytes:  cmp.Or(c.deadLetters.Bytes, deadletters.DefaultBytes),
 		MemoryLimit:      memory.Default,
-		FileReserve:      admission.FileReserve(c.fileReserve),
+		FileReserve:      limits.FileReserve(c.fileReserve),
 		WriteDelay:       c.writeDelay,
 		Strategies: convertValues(c.strategies, func(s SharedStrategy) sharing.Strategy {
 			return sharing.Strategy(s)
@@ -76,8 +77,21 @@ func init() {
 	engine.NewOption = func(change func(*engine.Config)) any {
 		return Option(func(c *config) { c.forTests = change })
 	}
+	inventory.ReadOptions = func(options any) inventory.Given {
+		var c config
+		for _, o := range options.([]Option) {
+			if o != nil { // New reports that
+				o(&c)
+			}
+		}
+		return inventory.Given{
+			Authenticator: len(c.auth) > 0, Logger: c.logger != nil,
+			Storage: c.storage != nil || len(c.cluster) > 0, TLS: c.tls,
+		}
+	}
 }
 
+// toEngine leaves out the user, so that the application cannot publish in somebody's name.
 func (m *Message) toEngine() engine.Message {
 	return engine.Message{
 		TopicName:  m.TopicName,
@@ -90,6 +104,23 @@ func (m *Message) toEngine() engine.Message {
 	}
 }
 
+// toPublish is toEngine for Publish. If the application publishes a message again that it has
+// received, the key is replaced, because the keys of different clients could collide now.
+func (m *Message) toPublish() engine.Message {
+	converted := m.toEngine()
+	if list := m.Properties.UserProperties; deliveryOf(m) != nil && session.HasKey(list) {
+		converted.Properties.UserProperties = session.WithKey(list, session.KeyFor(m.ID(), list))
+	}
+	return converted
+}
+
+// receivedToEngine is toEngine for a message that the broker has given to a bridge.
+func (m *Message) receivedToEngine() engine.Message {
+	converted := m.toEngine()
+	converted.User = m.User
+	return converted
+}
+
 // publicMessage converts a message that sessions share into a Message.
 func publicMessage(m *engine.Message) Message {
 	return Message{
@@ -99,78 +130,14 @@ func publicMessage(m *engine.Message) Message {
 		Retain:     m.Retain,
 		Properties: m.Properties,
 		Publisher:  m.Publisher,
+		User:       m.User,
 		Durability: Durability(m.Durability),
 	}
 }
 
-func (d *Durabilities) toEngine() ack.Durabilities {
-	convert := func(d Durability) ack.Durability { return ack.Durability(d) }
-	return ack.Durabilities{
-		Broker:    convert(d.Broker),
-		Listeners: convertValues(d.Listeners, convert),
-		Topics:    convertValues(d.Topics, convert),
-	}
-}
+func (d *Durabilities) toEngine() ack.Durabilities { return reshape.To[ack.Durabilities](*d) }
 
-func (l *Limits) toEngine() limits.Limits {
-	return limits.Limits{
-		ReceiveMaximum:       l.ReceiveMaximum,
-		MaximumPacketSize:    l.MaximumPacketSize,
-		TopicAliasMaximum:    l.TopicAliasMaximum,
-		OutboundTopicAliases: l.OutboundTopicAliases,
-		InFlight:             l.InFlight,
-		InFlightMinimum:      l.InFlightMinimum,
-		InFlightBytes:        l.InFlightBytes,
-		SessionExpiryMaximum: l.SessionExpiryMaximum,
-		MessageExpiryMaximum: l.MessageExpiryMaximum,
-		QueuedMessages:       l.QueuedMessages,
-		QueuedBytes:          l.QueuedBytes,
-		ClientQueuesOnly:     l.ClientQueuesOnly,
-		WhenFull:             limits.QueuePolicy(l.WhenFull),
-		OutboxBytes:          l.OutboxBytes,
-		QoS0Bytes:            l.QoS0Bytes,
-		QoS0Wait:             l.QoS0Wait,
-		BurstBytes:           l.BurstBytes,
-		ConnectTimeout:       l.ConnectTimeout,
-		WriteTimeout:         l.WriteTimeout,
-		StickyTimeout:        l.StickyTimeout,
-		KeepAliveMaximum:     l.KeepAliveMaximum,
-		Subscriptions:        l.Subscriptions,
-		TopicLevels:          l.TopicLevels,
-		TopicLength:          l.TopicLength,
-		UserProperties:       l.UserProperties,
-	}
-}
-
-func publicLimits(l limits.Limits) Limits {
-	return Limits{
-		ReceiveMaximum:       l.ReceiveMaximum,
-		MaximumPacketSize:    l.MaximumPacketSize,
-		TopicAliasMaximum:    l.TopicAliasMaximum,
-		OutboundTopicAliases: l.OutboundTopicAliases,
-		InFlight:             l.InFlight,
-		InFlightMinimum:      l.InFlightMinimum,
-		InFlightBytes:        l.InFlightBytes,
-		SessionExpiryMaximum: l.SessionExpiryMaximum,
-		MessageExpiryMaximum: l.MessageExpiryMaximum,
-		QueuedMessages:       l.QueuedMessages,
-		QueuedBytes:          l.QueuedBytes,
-		ClientQueuesOnly:     l.ClientQueuesOnly,
-		WhenFull:             QueuePolicy(l.WhenFull),
-		OutboxBytes:          l.OutboxBytes,
-		QoS0Bytes:            l.QoS0Bytes,
-		QoS0Wait:             l.QoS0Wait,
-		BurstBytes:           l.BurstBytes,
-		ConnectTimeout:       l.ConnectTimeout,
-		WriteTimeout:         l.WriteTimeout,
-		StickyTimeout:        l.StickyTimeout,
-		KeepAliveMaximum:     l.KeepAliveMaximum,
-		Subscriptions:        l.Subscriptions,
-		TopicLevels:          l.TopicLevels,
-		TopicLength:          l.TopicLength,
-		UserProperties:       l.UserProperties,
-	}
-}
+func (l *Limits) toEngine() limits.Limits { return reshape.To[limits.Limits](*l) }
 
 // toEngine treats an invalid Rate as none. l may be nil.
 func (l *ClientLimits) toEngine() *limits.Client {
@@ -194,96 +161,19 @@ func (l *ClientLimits) toEngine() *limits.Client {
 	return limits
 }
 
-func (l *ConnectionLimits) toEngine() admission.ConnectionLimits {
-	convert := func(l ConnectionLimit) admission.ConnectionLimit {
-		return admission.ConnectionLimit(l)
-	}
-	return admission.ConnectionLimits{
-		Broker:    convert(l.Broker),
-		Listener:  convert(l.Listener),
-		Listeners: convertValues(l.Listeners, convert),
-		Address:   convert(l.Address),
-		Principal: convert(l.Principal),
-	}
+func (l *ConnectionLimits) toEngine() limits.ConnectionLimits {
+	return reshape.To[limits.ConnectionLimits](*l)
 }
 
-func (l *RateLimits) toEngine() admission.RateLimits {
-	convert := func(l RateLimit) admission.RateLimit { return l.toEngine() }
-	return admission.RateLimits{
-		Client:    convert(l.Client),
-		Listener:  convert(l.Listener),
-		Listeners: convertValues(l.Listeners, convert),
-	}
-}
+func (l *RateLimits) toEngine() limits.RateLimits { return reshape.To[limits.RateLimits](*l) }
 
-func (l *RateLimit) toEngine() admission.RateLimit {
-	return admission.RateLimit{
+func (l *RateLimit) toEngine() limits.RateLimit {
+	return limits.RateLimit{
 		MessagesPerSecond: l.MessagesPerSecond,
 		MessagesBurst:     l.MessagesBurst,
 		BytesPerSecond:    l.BytesPerSecond,
 		BytesBurst:        l.BytesBurst,
-		Action:            admission.RateAction(l.Action),
-	}
-}
-
-func publicDrops(counts map[metrics.DropReason]uint64) map[DropReason]uint64 {
-	if counts == nil {
-		return nil
-	}
-	public := make(map[DropReason]uint64, len(counts))
-	for reason, n := range counts {
-		public[DropReason(reason)] = n
-	}
-	return public
-}
-
-func publicMetrics(m metrics.Snapshot) Metrics {
-	return Metrics{
-		ConnectionsAccepted:  m.ConnectionsAccepted,
-		ConnectionsOpen:      m.ConnectionsOpen,
-		ConnectionsMaximum:   m.ConnectionsMaximum,
-		ClientsAccepted:      m.ClientsAccepted,
-		Sessions:             m.Sessions,
-		SessionsOffline:      m.SessionsOffline,
-		SessionsExpired:      m.SessionsExpired,
-		SessionSubscriptions: m.SessionSubscriptions,
-		Subscriptions:        m.Subscriptions,
-		QueuedBytes:          m.QueuedBytes,
-		BacklogBytes:         m.BacklogBytes,
-		BacklogLimit:         m.BacklogLimit,
-		TableRecords:         m.TableRecords,
-		TableBytes:           m.TableBytes,
-		RetainedMessages:     m.RetainedMessages,
-		RetainedBytes:        m.RetainedBytes,
-		PacketsReceived:      m.PacketsReceived,
-		PacketsSent:          m.PacketsSent,
-		BytesReceived:        m.BytesReceived,
-		BytesSent:            m.BytesSent,
-		MessagesReceived:     m.MessagesReceived,
-		PublishesSent:        m.PublishesSent,
-		PublishBytesReceived: m.PublishBytesReceived,
-		PublishBytesSent:     m.PublishBytesSent,
-		MessagesDelivered:    m.MessagesDelivered,
-		MessagesForwarded:    m.MessagesForwarded,
-		MessagesFromNodes:    m.MessagesFromNodes,
-		MessagesHeldBack:     m.MessagesHeldBack,
-		HeldBack:             m.HeldBack,
-		WaitingPublishers:    m.WaitingPublishers,
-		ExchangesOpen:        m.ExchangesOpen,
-		Dropped:              publicDrops(m.Dropped),
-		PublishesRefused:     publicDrops(m.PublishesRefused),
-		DropEventsLost:       m.DropEventsLost,
-		MemoryUsed:           m.MemoryUsed,
-		MemoryLimit:          m.MemoryLimit,
-		Refused:              m.Refused,
-		ConnectionsFailed:    m.ConnectionsFailed,
-		QueuedMessages:       m.QueuedMessages,
-		LongestQueue:         m.LongestQueue,
-		FullestQueue:         m.FullestQueue,
-		Latency: Latencies{
-			Acknowledge: Histogram(m.Latency.Acknowledge), Deliver: Histogram(m.Latency.Deliver),
-			Commit: Histogram(m.Latency.Commit), Login: Histogram(m.Latency.Login),
-		},
+		Action:            limits.RateAction(l.Action),
 	}
 }
 
@@ -311,35 +201,25 @@ func convertValues[From, To any](m map[string]From, convert func(From) To) map[s
 // inventoryHandle gives the embedded field of Broker a name that is not exported.
 type inventoryHandle = inventory.Handle
 
-func publicBridgeStatus(s bridges.Status) BridgeStatus {
-	return BridgeStatus{
-		Name: s.Name, State: BridgeState(s.State), Since: s.Since, Err: s.Err, Restarts: s.Restarts,
-		Queued: s.Queued, QueuedBytes: s.QueuedBytes, OldestAge: s.OldestAge,
-		Delivered: s.Delivered, Published: s.Published, Failed: s.Failed, Lag: s.Lag,
-		Problem: s.Problem, ProblemSince: s.ProblemSince,
-		SetAside: s.SetAside, DeadLetters: s.DeadLetters, DeadLetterBytes: s.DeadLetterBytes,
-	}
-}
-
 func (r Refusal) toEngine() deadletters.Refusal {
 	return deadletters.Refusal{
 		Reason: r.Reason, Rule: r.Rule, Key: r.Key, Retry: deadletters.Retry(r.Retry),
 	}
 }
 
-// programConfig converts the options that give the broker code of the program to run.
+// programConfig converts the options that give the broker code of the application to run.
 func programConfig(b *Broker) wiring.Config {
 	p := partsOf(b)
 	c := &p.cfg
 	authorizer, _ := c.auth[0].(Authorizer)
-	toService := func(s Service) services.Config { return adaptService(b, s) }
-	toBridge := func(br Bridge) bridges.Bridge { return adaptBridge(b, br) }
+	toService := func(s Service) wiring.ServiceConfig { return adaptService(b, s) }
+	toBridge := func(br Bridge) wiring.Bridge { return adaptBridge(b, br) }
 	return wiring.Config{
 		Services:  convertAll(slices.Concat(p.hooks.services, c.services), toService),
 		Consumers: convertAll(c.consumers, adaptConsumer),
 		Bridges:   convertAll(c.bridges, toBridge),
 		Handlers:  convertAll(c.handlers, func(h handler) string { return h.name }),
-		BridgeChanged: func(name string, state bridges.State, err error) {
+		BridgeChanged: func(name string, state wiring.BridgeState, err error) {
 			e := BridgeEvent{Bridge: name, State: BridgeState(state), Err: err}
 			for _, o := range p.hooks.bridge {
 				p.engine.Guard().Call(func() { o.BridgeChanged(e) })

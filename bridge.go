@@ -10,9 +10,13 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/deadletters"
-	"github.com/shoalmq/shoal/internal/broker/ownqueue"
-	"github.com/shoalmq/shoal/internal/operate/bridges"
+	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/inproc"
 	"github.com/shoalmq/shoal/internal/operate/inspect"
+	"github.com/shoalmq/shoal/internal/operate/reshape"
+	"github.com/shoalmq/shoal/internal/operate/wiring"
+	"github.com/shoalmq/shoal/internal/state/naming"
+	"github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -28,7 +32,7 @@ type Bridge interface {
 	// nodes of a cluster. It may contain letters, digits and the characters - _ .
 	Name() string
 	// Bind is called once, before any client connects. It must return at once. A bridge that
-	// publishes outside Run, for example from a hook, stores h.
+	// publishes outside Run, for example from a hook, should store h.
 	Bind(h *BridgeHost)
 	// Run exchanges messages until ctx ends, which happens when the broker shuts down. It may
 	// use several goroutines, but must wait for them before it returns.
@@ -36,8 +40,8 @@ type Bridge interface {
 	// A bridge that takes messages calls [BridgeHost.Subscribe] first, before it connects to the
 	// other system. Clients and publishers wait until it has subscribed, so that it misses no
 	// message. They wait for two seconds if it does not call Subscribe, or does not call it again
-	// after its context has ended. A bridge that only publishes avoids that by subscribing without
-	// filters.
+	// after its context has ended. A bridge that only publishes avoids this delay by subscribing
+	// without filters.
 	//
 	// If Run returns an error or panics, the broker calls it again after half a second, and
 	// doubles the pause after each further failure, up to 30 seconds. If the other system is
@@ -46,17 +50,17 @@ type Bridge interface {
 	Run(ctx context.Context, h *BridgeHost) error
 }
 
-// WithBridge adds a bridge to another system. It may be used several times. The broker needs a
-// place for its data, also for [Broker.AddBridge]; see [WithMemoryOnly].
+// WithBridge adds a bridge to another system. It may be used several times. The broker needs
+// persistent storage for a bridge, including one from [Broker.AddBridge]; see [WithMemoryOnly].
 func WithBridge(br Bridge) Option { return func(c *config) { c.bridges = append(c.bridges, br) } }
 
 // AddBridge adds a bridge while the broker runs. If a bridge had its name before, it continues with
-// that session. Hooks cannot be added later, so br must not have the methods of one. It concerns
-// only this node; call it on each.
+// that session. Hooks cannot be added later, so br must not have hook methods. It affects only this
+// node; call it on each.
 //
 // AddBridge returns when the bridge has subscribed, so that it gets every message from then on. If
-// that takes more than 5 seconds, AddBridge returns nil earlier, and the status has a problem. New
-// clients and [Broker.Publish] go on waiting for the bridge.
+// that takes more than 5 seconds, AddBridge returns nil earlier, and the status reports a problem.
+// New clients and [Broker.Publish] go on waiting for the bridge.
 func (b *Broker) AddBridge(br Bridge) error {
 	if err := b.refuseOnWitness(); err != nil {
 		return err
@@ -74,7 +78,7 @@ func (b *Broker) AddBridge(br Bridge) error {
 }
 
 // RemoveBridge stops a bridge that has no methods of a hook, and waits for it until ctx ends. Its
-// session stays, and goes on collecting messages; [Broker.DeleteConsumer] ends it. It concerns only
+// session stays, and goes on collecting messages; [Broker.DeleteConsumer] ends it. It affects only
 // this node; call it on each.
 //
 //go:noinline
@@ -109,7 +113,7 @@ func checkBridge(caller string, br Bridge) error {
 	}
 	var errs []error
 	name := br.Name()
-	if err := validateName(name); err != nil {
+	if err := naming.ValidateName(name); err != nil {
 		errs = append(errs, fmt.Errorf("shoal: %s: %T: Name %q: %w", caller, br, name, err))
 	}
 	if v, ok := br.(interface{ Validate() error }); ok {
@@ -130,11 +134,11 @@ func checkNoHook(caller string, br Bridge) error {
 	return err
 }
 
-func adaptBridge(b *Broker, br Bridge) bridges.Bridge {
+func adaptBridge(b *Broker, br Bridge) wiring.Bridge {
 	h := new(BridgeHost)
-	return bridges.Bridge{
+	return wiring.Bridge{
 		Name: br.Name(),
-		Bind: func(host *bridges.Host) {
+		Bind: func(host *wiring.BridgeHost) {
 			h.inventoryHandle = b.inventoryHandle
 			h.b = b
 			h.host = host
@@ -177,9 +181,8 @@ type BridgeStatus struct {
 	Since    time.Time // when State began
 	Err      error     // the last error, or nil
 	Restarts uint64    // how often Run was called again after an error
-	// Queued and QueuedBytes are the number and the size of the messages in the bridge's
-	// session, if the session is on this node. They include messages that are not acknowledged
-	// yet.
+	// Queued and QueuedBytes are the number and the size of the messages in all queues of the
+	// bridge that are on this node. They include messages that are not acknowledged yet.
 	Queued      int
 	QueuedBytes int
 	OldestAge   time.Duration // since the first of these messages has arrived
@@ -188,10 +191,11 @@ type BridgeStatus struct {
 	Failed      uint64        // messages from the bridge that were not accepted
 	Lag         int64         // messages that wait in the other system; see BridgeHost.SetLag
 
-	// Problem says why the bridge does not deliver at present, or is "". The bridge has reported it
-	// with BridgeHost.SetProblem, or its Run fails, or dead letters cannot be stored. Or it has
-	// finished none of its waiting messages for 30 seconds. Or it makes many dead letters: ten in a
-	// row, or ten within five minutes that are at least one in a hundred of its messages.
+	// Problem explains why the bridge is not delivering, or is "". It is set if the bridge has
+	// called BridgeHost.SetProblem, if its Run fails, if dead letters cannot be stored, or if the
+	// bridge has finished none of its waiting messages for 30 seconds. It is also set if the bridge
+	// produces many dead letters: ten in a row, or ten within five minutes that make up at least 1%
+	// of its messages.
 	Problem      string
 	ProblemSince time.Time
 	SetAside     uint64 // dead letters that the bridge has made on this node
@@ -199,11 +203,25 @@ type BridgeStatus struct {
 	// kept, if they are on this node. The size is what WithDeadLetterLimits limits.
 	DeadLetters     int
 	DeadLetterBytes int
+
+	Queues []BridgeQueue // those that are on this node, sorted by name
+}
+
+// BridgeQueue describes one queue of a bridge; see [BridgeHost.SubscribeQueues].
+type BridgeQueue struct {
+	Name        string // "" for the main queue
+	Queued      int    // as in BridgeStatus
+	QueuedBytes int
+	OldestAge   time.Duration
+	// Dropped counts the messages for which the queue had no space, or that have become too old.
+	// Replaced counts those that LatestOnly has left out. Both start at 0 when the broker starts,
+	// or the queue comes to this node.
+	Dropped, Replaced uint64
 }
 
 // Bridges returns the status of the bridges on this node, in the order of their registration.
 func (b *Broker) Bridges() []BridgeStatus {
-	return convertAll(partsOf(b).program.Bridges.Statuses(), publicBridgeStatus)
+	return reshape.To[[]BridgeStatus](partsOf(b).program.Bridges.Statuses())
 }
 
 // BridgeHost is the broker as a [Bridge] sees it. Its methods may be called on any goroutine.
@@ -215,7 +233,7 @@ type BridgeHost struct {
 }
 
 // hostOf returns the internal part of a BridgeHost. See partsOf.
-func hostOf(h *BridgeHost) *bridges.Host { return h.host.(*bridges.Host) }
+func hostOf(h *BridgeHost) *wiring.BridgeHost { return h.host.(*wiring.BridgeHost) }
 
 // Name returns the name of the bridge.
 //
@@ -246,6 +264,17 @@ func (h *BridgeHost) Logger() *slog.Logger { return hostOf(h).Logger() }
 // runs.
 func (h *BridgeHost) Topic(name string) string { return h.ClientID() + "/" + name }
 
+// Retained is [Broker.Retained] for a bridge that sends retained messages again. They have the ID
+// and the Time with which its subscription has delivered them. Acknowledge has no effect on them.
+func (h *BridgeHost) Retained(filter string) (list []Message, err error) {
+	err = partsOf(h.b).engine.EachRetained(filter, func(stored *session.Message, now int64) {
+		m := publicMessage(new(engine.MessageOf(stored, now)))
+		m.delivery = inproc.Finished(inproc.StampOf(stored))
+		list = append(list, m)
+	})
+	return list, publicError(err)
+}
+
 // Publish is [Broker.Publish] with the bridge as the publisher. The bridge does not receive its
 // own messages (see [BridgeHost.Subscribe]).
 func (h *BridgeHost) Publish(ctx context.Context, m Message) error {
@@ -263,9 +292,10 @@ func (h *BridgeHost) Publish(ctx context.Context, m Message) error {
 	}
 }
 
-// PublishAsync publishes a message without waiting until it is accepted. It calls then when all
-// matching sessions have the message, or with an error if they do not get it. then is called on any
-// goroutine and must not block. If PublishAsync itself returns an error, it does not call then.
+// PublishAsync publishes a message without waiting until it is accepted. It calls the callback then
+// once all matching sessions have the message, or with an error if they do not get it. then is
+// called on any goroutine and must not block. If PublishAsync itself returns an error, it does not
+// call then.
 //
 // Messages are routed in the order of the calls. The caller must limit how many are
 // outstanding.
@@ -277,12 +307,13 @@ func (h *BridgeHost) PublishAsync(ctx context.Context, m Message, then func(erro
 // filters are. That bridge must subscribe with Inbox; Forward waits while it starts. If there is no
 // such bridge, the error has the reason code Topic Name invalid (0x90).
 //
-// m is a message that this bridge has received, and may have changed. It keeps its Publisher and
-// its Time. Its ID for the receiver follows from its own ID and from key, so a repetition can be
-// recognised there too. Give different keys to the messages that are made from the same one.
+// m is a message that this bridge has received, and may have changed. It keeps its Publisher, its
+// User and its Time. Its ID for the receiver is derived from its original ID and from key, so the
+// receiver can recognise duplicates too. Give different keys to the messages that are made from the
+// same one.
 func (h *BridgeHost) Forward(ctx context.Context, to, key string, m Message, then func(error),
 ) error {
-	return publicError(hostOf(h).Forward(ctx, to, key, m.toEngine(), deliveryOf(&m), then))
+	return publicError(hostOf(h).Forward(ctx, to, key, m.receivedToEngine(), deliveryOf(&m), then))
 }
 
 // PublishEvent publishes a message with QoS 1 to a topic of the bridge (see
@@ -331,18 +362,43 @@ type BridgeSubscription struct {
 	// group, so that each message still crosses once. The order of messages is then kept only
 	// per node. Without Spread, the bridge is active on one node, and the others stand by.
 	//
-	// Each node has a session then. If one is unused for two seconds, an active node delivers its
-	// messages and deletes it. While some nodes have Spread and others do not, and for two seconds
-	// more, messages cross twice.
+	// With Spread, each node has its own session. If a session is unused for two seconds, an active
+	// node delivers its messages and deletes it. While some nodes have Spread and others do not,
+	// and for two seconds more, messages cross twice.
 	Spread bool
 	// Inbox lets other bridges send messages to this one with [BridgeHost.Forward].
 	Inbox bool
 	// SkipRetained leaves out the retained messages that a new filter would get.
 	SkipRetained bool
-	// QueuedBytes lets the queue of the session grow to this size, or to Limits.QueuedBytes if
-	// that is larger, whatever the number of its messages. Default: the limits of a client.
-	// A full queue refuses publishers, unless WithDropWhenFull names the bridge.
+	// QueuedBytes lets the queue of the session grow to this size, or to Limits.QueuedBytes if that
+	// is larger, with no limit on the number of messages. Default: the limits of a client. A full
+	// queue applies backpressure to publishers, unless WithDropWhenFull names the bridge.
 	QueuedBytes int
+
+	// Queue names a further queue of the bridge; see [BridgeHost.SubscribeQueues]. It is "" for the
+	// main queue, and may contain letters, digits and the characters - _ .
+	//
+	// Spread can be combined neither with further queues nor with the following fields.
+	Queue string
+	// Except has, for some of the Filters, the filters of the topics that they leave out. For
+	// example, {"#": {"alarms/#"}} leaves the alarms to another queue. Such messages are not stored
+	// in this queue, and their publishers do not wait for it.
+	Except map[string][]string
+	// RingBytes and RingAge make the queue a ring buffer, which drops its oldest messages instead
+	// of applying backpressure. It drops them when the queue exceeds RingBytes, which is measured
+	// like Limits.QueuedBytes, and when they are older than RingAge. Without RingBytes, its size is
+	// that of an ordinary queue. It takes at most four fifths of the disk, and does not count for
+	// the limits of tenants.
+	RingBytes int
+	RingAge   time.Duration
+	// LatestOnly makes a message replace the one of the same topic that is still waiting. With
+	// RetainAsPublished, retained and other messages do not replace each other. The broker keeps
+	// the names of the waiting topics in memory.
+	//
+	// Such a queue, like a ring buffer, also keeps QoS 0 messages (see [Message.Queued]). Both hand
+	// over a message only when [Subscription.Next] asks for one, because they cannot discard it
+	// after that. So the bridge should not call Next while it cannot deliver.
+	LatestOnly bool
 }
 
 // Subscribe waits until the session of the bridge is free and moves it to this node. The bridge
@@ -350,38 +406,66 @@ type BridgeSubscription struct {
 // has published itself. The subscription should be closed before Run returns; otherwise the
 // broker closes it.
 func (h *BridgeHost) Subscribe(ctx context.Context, s BridgeSubscription) (*Subscription, error) {
-	sub, err := hostOf(h).Subscribe(ctx, bridges.Subscription(s))
+	subs, err := h.SubscribeQueues(ctx, s)
 	if err != nil {
-		return nil, publicError(err)
+		return nil, err
 	}
-	return &Subscription{b: h.b, inner: sub}, nil
+	return subs[0], nil
 }
 
-// SetFilters replaces the Filters of the bridge's open subscription, without interrupting it. When
+// SubscribeQueues is Subscribe for a bridge with several queues, for example so that urgent
+// messages can pass a backlog. It returns a subscription for each, in the same order. One of the
+// queues must be the main one. All of them are on the same node and share the bridge's dead
+// letters, and their subscriptions end together.
+//
+// The main subscription also delivers the dead letters that are resent. If the bridge had a queue
+// that it does not name any more, the main subscription delivers the messages of that queue before
+// its own, and the queue is deleted. If a topic moves to any other queue, its new messages may pass
+// those that still wait in the old one.
+func (h *BridgeHost) SubscribeQueues(ctx context.Context, queues ...BridgeSubscription,
+) ([]*Subscription, error) {
+	var asked []wiring.BridgeSubscription
+	for _, q := range queues {
+		asked = append(asked, wiring.BridgeSubscription(q))
+	}
+	inner, err := hostOf(h).Subscribe(ctx, asked)
+	var subs []*Subscription
+	for _, sub := range inner {
+		subs = append(subs, &Subscription{b: h.b, inner: sub})
+	}
+	return subs, publicError(err)
+}
+
+// Queues describes the queues of the bridge that are on this node, as [BridgeStatus] does.
+func (h *BridgeHost) Queues() []BridgeQueue { return reshape.To[[]BridgeQueue](hostOf(h).Queues()) }
+
+// SetFilters replaces the Filters of the bridge's main queue, without interrupting it. When
 // it returns, the new ones are active on all nodes. Only one goroutine at a time may call it. An
 // error closes the subscription.
 func (h *BridgeHost) SetFilters(ctx context.Context, filters []string) error {
 	return publicError(hostOf(h).SetFilters(ctx, filters))
 }
 
-// A dead letter is a message that a bridge has set aside, because it cannot deliver it. The broker
-// keeps the dead letters of each bridge as it keeps a queue. The rules of package bridge/rules are
-// the bridge "shoal.rules", and a WithSubscription is "subscription/NAME".
+// A dead letter is a message that a bridge has dead-lettered, because it cannot deliver it. The
+// broker keeps the dead letters of each bridge as it keeps a queue. The rules of package
+// bridge/rules are the bridge "shoal.rules", and a WithSubscription is "subscription/NAME".
 
-// WithDeadLetterLimits limits the dead letters of each bridge by their size together, and by the
-// time since they were set aside. Beyond the size, the oldest are dropped. A letter counts with its
-// message, its reason and about 200 bytes. Zero gives the defaults, 1 GiB and seven days.
+// WithDeadLetterLimits limits the total size and the age of each bridge's dead letters. The age
+// counts from when a message was dead-lettered. Beyond the size, the oldest are dropped. The size
+// of a dead letter is that of its message and its reason, plus about 200 bytes. Zero gives the
+// defaults, 1 GiB and seven days.
 //
-// A letter with [RetryAlways] only waits for the other system, and is never dropped. When such
-// letters have filled the size, the next message waits in the queue of the bridge.
+// A dead letter with [RetryAlways] is only waiting for the other system, so it is never dropped.
+// When such dead letters reach the size limit, the next message waits in the bridge's queue.
 func WithDeadLetterLimits(bytes int64, age time.Duration) Option {
 	return func(c *config) { c.deadLetters = deadletters.Limits{Bytes: bytes, Age: age} }
 }
 
-// Refusal says why a bridge sets a message aside; see [BridgeHost.SetAside].
+// Refusal says why a bridge dead-letters a message; see [BridgeHost.SetAside].
 type Refusal struct {
-	// Reason is for the operator. Dead letters are counted by its text before the first colon that
-	// is followed by a space and a quotation mark, so put what differs for each message there.
+	// Reason is shown to the operator. Dead letters are grouped by the text before the first colon
+	// that is followed by a space and a quotation mark, so put details that differ between messages
+	// after that colon.
 	Reason string
 	// Rule names the part of the bridge that has failed, if there are several, for the operator.
 	// Key is for the bridge itself, which can thus repeat only that part.
@@ -389,8 +473,8 @@ type Refusal struct {
 	Retry     Retry
 }
 
-// Retry says whether a dead letter is sent again without an operator. No letter is after the
-// Message Expiry Interval of its message.
+// Retry says whether a dead letter is resent automatically. No dead letter is resent after the
+// Message Expiry Interval of its message has passed.
 //
 // While the other system accepts nothing, up to three letters are sent at a time, at intervals that
 // grow from a second to a minute. When it accepts one, the others follow. A letter that is no
@@ -402,9 +486,9 @@ type Retry uint8
 const (
 	// RetryNever is for a message that the bridge itself cannot read or convert.
 	RetryNever Retry = iota
-	// RetryInDoubt is for a message that the other system has refused. That system may refuse
-	// everything at present, so the letter is sent again until it is refused although the bridge
-	// has delivered a later message.
+	// RetryInDoubt is for a message that the other system has refused. That system may be refusing
+	// everything at the moment, so the dead letter is retried. The retries stop when it is refused
+	// even though the bridge has delivered a later message.
 	RetryInDoubt
 	// RetryAlways is for a message that has been refused because the other system lacks something
 	// for it, such as a partition or a topic. Such letters are sent again for as long as they are
@@ -412,20 +496,20 @@ const (
 	RetryAlways
 )
 
-// SetAside keeps a message from the bridge's subscription as a dead letter. It returns at once. The
-// bridge must then call [Message.Acknowledge], which takes effect when the letter is stored.
+// SetAside dead-letters a message from the bridge's subscription. It returns at once. The bridge
+// must then call [Message.Acknowledge], which takes effect when the letter is stored.
 //
 // A letter that is sent again comes from the subscription like a new message, with its ID and its
-// Time, and is removed when the bridge acknowledges it. If the bridge sets it aside again, it
+// Time, and is removed when the bridge acknowledges it. If the bridge dead-letters it again, it
 // stays.
 func (h *BridgeHost) SetAside(m *Message, why Refusal) {
 	if deliveryOf(m) != nil {
-		hostOf(h).SetAside(m.toEngine(), deliveryOf(m), why.toEngine())
+		hostOf(h).SetAside(m.receivedToEngine(), deliveryOf(m), why.toEngine())
 	}
 }
 
-// Refusal returns why the message was set aside, if it is a dead letter that is sent again. It is
-// for bridges; the function of [WithSubscription] cannot rely on it in a cluster.
+// Refusal returns why the message was dead-lettered, if it is a dead letter that is sent again. It
+// is for bridges; the function of [WithSubscription] cannot rely on it in a cluster.
 //
 //go:noinline
 func (m *Message) Refusal() (why Refusal, ok bool) {
@@ -447,7 +531,8 @@ type DeadLetterQuery struct {
 	Payloads bool
 }
 
-// DeadLetter is a message that a bridge, or the function of [WithSubscription], has set aside.
+// DeadLetter is a message that a bridge, or the function of [WithSubscription], could not handle
+// and has passed to SetAside.
 type DeadLetter struct {
 	// ID identifies the letter among those of its bridge. A letter gets a new one if an operator
 	// sends it again and it is refused for another reason.
@@ -495,9 +580,9 @@ func (b *Broker) CountDeadLetters(ctx context.Context, q DeadLetterQuery,
 	return publicResult[DeadLetterCounts](counts, err)
 }
 
-// ResendDeadLetters has the bridge send dead letters again, and returns their number without
-// waiting for that. Each is kept until it has been delivered. If the bridge is restarted or moves
-// to another node before that, the call must be repeated for the rest.
+// ResendDeadLetters asks the bridge to resend dead letters, and returns their number without
+// waiting for delivery. Each is kept until it has been delivered. If the bridge is restarted or
+// moves to another node before that, the call must be repeated for the rest.
 func (b *Broker) ResendDeadLetters(ctx context.Context, q DeadLetterQuery) (int, error) {
 	if !partsOf(b).program.KeepsDeadLetters(q.Bridge) && !b.IsWitness() {
 		return 0, b.noBridgeToResend(ctx, q.Bridge)
@@ -515,7 +600,7 @@ func (b *Broker) noBridgeToResend(ctx context.Context, name string) error {
 			"then send them again", ErrInvalidArgument, name)
 	}
 	return fmt.Errorf("%w: there is no bridge %q that could send dead letters again; for a "+
-		"subscription, write %sNAME", ErrInvalidArgument, name, ownqueue.SubscriptionLetters)
+		"subscription, write %sNAME", ErrInvalidArgument, name, naming.SubscriptionLetters)
 }
 
 // DiscardDeadLetters drops dead letters with the reason [DropCleared], and returns their number

@@ -8,14 +8,12 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/release"
-	"github.com/shoalmq/shoal/internal/broker/clockwatch"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/inproc"
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/broker/tables"
-	"github.com/shoalmq/shoal/internal/migrate/broadcasts"
+	"github.com/shoalmq/shoal/internal/migrate"
 	"github.com/shoalmq/shoal/internal/operate/backup"
-	"github.com/shoalmq/shoal/internal/operate/consumers"
 	"github.com/shoalmq/shoal/internal/operate/inspect"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/internal/operate/wiring"
@@ -23,14 +21,15 @@ import (
 
 // Broker is an MQTT broker, or a node of a cluster. Create one with [New]. All methods may be
 // called concurrently, and at any time. Those that need a running broker return [ErrNotStarted]
-// before [Broker.Start], and [ErrClosed] after [Broker.Shutdown] has begun, except as Shutdown
-// says. If they have a context, they first wait a second for another goroutine to call Start, and
-// then until that has returned.
+// before [Broker.Start], and [ErrClosed] after [Broker.Shutdown] has started, with the exceptions
+// that Shutdown documents. Methods that take a context first wait up to a second for another
+// goroutine to call Start, and then until Start has returned.
 //
-// A node of a cluster acts only while it serves. While it is starting or cut off, a method that
-// changes something, or reads retained messages, dead letters or tables, waits. It returns
-// [ErrNotServing] after 5 seconds. Those that may wait for a cluster to form, such as Subscribe,
-// Ban and Backup, wait until their context ends. The other methods say that they work on this node.
+// A cluster node can act only while it is serving, which requires contact with a majority of the
+// nodes. While it is starting or partitioned from them, a method that changes something, or reads
+// retained messages, dead letters or tables, waits. It returns [ErrNotServing] after 5 seconds.
+// Methods that may wait for a cluster to form, such as Subscribe, Ban and Backup, wait until their
+// context ends. The remaining methods are local to this node, and their documentation says so.
 type Broker struct {
 	inventoryHandle // for inventory.Of
 
@@ -52,10 +51,10 @@ type brokerParts struct {
 	inspector *inspect.Inspector
 	cfg       config
 	hooks     hooks
-	program   wiring.Program
+	program   wiring.Application
 	tables    *tables.Service
 	backups   *backup.Service
-	clock     *clockwatch.Watcher
+	clock     *tables.ClockWatcher
 	restore   *startRestore // nil without WithRestore
 
 	replies       inproc.Replies
@@ -77,7 +76,8 @@ func New(opts ...Option) (*Broker, error) {
 	p.addRestore()
 	endpoints, err := p.cfg.validate()
 	handlers, wrong := engineHandlers(p.cfg.handlers)
-	err = errors.Join(err, wrong, b.addHooks(), b.addBridges(), p.validateServices())
+	properties, invalid := engineProperties(p.cfg.properties)
+	err = errors.Join(err, wrong, invalid, b.addHooks(), b.addBridges(), p.validateServices())
 	if err != nil {
 		return nil, errs.Invalid(err)
 	}
@@ -85,14 +85,14 @@ func New(opts ...Option) (*Broker, error) {
 	cfg.Endpoints = endpoints
 	cfg.Public = b
 	cfg.Hooks = p.hooks.toEngine()
-	cfg.Hooks.Handlers = handlers
+	cfg.Hooks.Handlers, cfg.Hooks.Properties = handlers, properties
 	cfg.Access, err = accessOf(p.cfg.auth[0])
 	if err != nil {
 		return nil, errs.Invalid(err)
 	}
 	p.program.Prepare(&cfg)
 	if len(p.cfg.cluster) == 0 {
-		cfg.Migrate = broadcasts.Convert
+		cfg.Migrate = migrate.Broadcasts
 		p.engine = engine.New(cfg)
 	} else {
 		cfg.ServerReferenceOf = adaptReferences(p.cfg.serverReferenceOf)
@@ -107,7 +107,7 @@ func New(opts ...Option) (*Broker, error) {
 	p.inspector.SetSettings(b.describeLimits)
 	p.tables = tables.New(p.engine, cmp.Or(p.cfg.tableLimit, tables.DefaultLimit))
 	p.inspector.SetTableLimit(p.tables.Limit())
-	p.clock = clockwatch.New(p.engine, p.tables)
+	p.clock = tables.NewClockWatcher(p.engine, p.tables)
 	p.backups = backup.New(p.engine, p.tables)
 	if r := p.restore; r != nil {
 		r.hold = p.program.Hold("a session of the backup", "")
@@ -120,17 +120,18 @@ func New(opts ...Option) (*Broker, error) {
 }
 
 // BrokerOf returns the broker that has passed ctx to the function of [WithSubscription], to the
-// handler of a stream, or to a hook, an [Authenticator], a [Bridge] or a [Service]. These are made
-// before the broker is, and so cannot be given it otherwise. It returns nil for other contexts.
+// handler of a stream, or to a hook, an [Authenticator], a [Bridge] or a [Service]. These are
+// created before the broker, so they cannot be given a reference to it. It returns nil for other
+// contexts.
 func BrokerOf(ctx context.Context) *Broker {
 	b, _ := ctx.Value(engine.ContextKey{}).(*Broker)
 	return b
 }
 
-// Start restores the stored sessions, binds all listeners, begins to serve clients and returns.
-// If it fails, it undoes what it has done, and a further attempt needs a new Broker. ctx limits the
+// Start restores the stored sessions, binds all listeners, starts serving clients and returns. If
+// it fails, it undoes what it has done, and a further attempt needs a new Broker. ctx limits the
 // time of Start only. When ctx ends, Start returns within a few seconds, even if a storage driver
-// blocks; the rest is undone when the driver returns.
+// blocks; the cleanup finishes when the driver returns.
 //
 // A single broker with a shared [Storage], such as Redis, first waits until no other broker uses
 // that store. After a crash of the last one, that takes ten seconds. If another broker takes the
@@ -159,7 +160,7 @@ func (b *Broker) countChosenTopics(ctx context.Context) {
 }
 
 // Run starts the broker, waits until ctx ends, and shuts the broker down with a time limit of 30
-// seconds. See [Broker.Start] and [Broker.Shutdown]. It concerns only this node.
+// seconds. See [Broker.Start] and [Broker.Shutdown]. It affects only this node.
 func (b *Broker) Run(ctx context.Context) error {
 	if err := b.Start(ctx); err != nil {
 		return err
@@ -178,11 +179,11 @@ func (b *Broker) Run(ctx context.Context) error {
 // message rules have subscribed. If ctx ends first, the Reason of the [*Error] says what the node
 // waits for.
 //
-// Ready returns an error at once if the broker is drained, while the disk of its store fails,
-// while a listener keeps failing, or if one was closed other than by [Broker.CloseListener].
-// After it has returned nil once, it also does so while the broker is at its limit of memory or of
-// connections. So with a short timeout it is a health check: it returns nil if a client can connect
-// now.
+// Ready returns an error at once if the broker is drained, while the disk of its store fails, while
+// a listener keeps failing, or if one was closed other than by [Broker.CloseListener]. After it has
+// returned nil once, it also does so while the broker is at its limit of memory or of connections.
+// With a short timeout, Ready therefore works as a health check: it returns nil if a client can
+// connect now.
 //
 // A witness serves no clients. It is ready when it has caught up and is in contact with the leader.
 func (b *Broker) Ready(ctx context.Context) error {
@@ -222,10 +223,10 @@ func (b *Broker) refuseOnWitness() error {
 
 // DrainOptions are the options of [Broker.Drain]. The zero value has the defaults.
 type DrainOptions struct {
-	// Rate is how many connections the broker closes per second. The other nodes must be able
-	// to handle the reconnects, each with a handshake, an authentication and the move of a
-	// session. The rate is increased if the connections could not all be closed within half of
-	// the time that ctx leaves. Default DefaultDrainRate.
+	// Rate is how many connections the broker closes per second. The other nodes must be able to
+	// handle the reconnects, each with a handshake, an authentication and the move of a session.
+	// The rate is increased if the connections could not all be closed within half of the time
+	// until the deadline of ctx. Default DefaultDrainRate.
 	Rate int
 }
 
@@ -263,8 +264,8 @@ func (b *Broker) Drain(ctx context.Context, o DrainOptions) error {
 // second; see [Broker.Drain].
 //
 // Before that, a running handler of [WithSubscription] may finish. Its context ends after nine
-// tenths of the time that ctx leaves, or after 30 seconds if ctx has no deadline. Handlers and
-// hooks can call [Broker.Publish] until the last client has left.
+// tenths of the time until the deadline of ctx, or after 30 seconds if ctx has no deadline.
+// Handlers and hooks can call [Broker.Publish] until the last client has left.
 //
 // If ctx ends first, Shutdown closes the remaining connections and returns the error of ctx
 // within a few seconds. It does not wait for a hook or a storage driver that blocks. The rest
@@ -280,18 +281,18 @@ func (b *Broker) Shutdown(ctx context.Context) error {
 	return publicError(partsOf(b).engine.Shutdown(ctx))
 }
 
-// Version returns the version of this module in the running program, or "(devel)" if it is
-// unknown.
+// Version returns the version of this module in the running binary, such as "v0.11.0". In a build
+// from a commit without a tag, the time and the hash of that commit follow.
 func Version() string {
 	return release.Version()
 }
 
-// extension is a hook of this module that keeps messages in the broker's own sessions, and so needs
-// the engine. The hook embeds an inventory.Extension, which has this value.
+// extension is a hook of this module that keeps messages in the system sessions, and so needs the
+// engine. The hook embeds an inventory.Extension, which has this value.
 type extension interface {
 	// Bind is called by New. hold holds the clients back until something has subscribed. delivered
 	// converts a message.
-	Bind(b *Broker, e *engine.Broker, set *consumers.Set, hold func(name string) *inproc.Hold,
+	Bind(b *Broker, e *engine.Broker, set *wiring.Consumers, hold func(name string) *inproc.Hold,
 		delivered func(engine.Message, *inproc.Delivery) Message) error
 	wiring.Extension
 }

@@ -93,10 +93,10 @@ type Replicator interface {
 	// in the order in which they were proposed, and each exactly once, even if the leader
 	// changes.
 	//
-	// Errors are ErrNotReplicated (wrapped) or that of ctx. After an error the command may
-	// still have been applied, or may be applied later. If the error also matches
-	// ErrResultUnknown, the command was applied, but its result is unknown because this node
-	// received it as part of a snapshot.
+	// The error wraps ErrNotReplicated, or is the error of ctx. After an error the command may
+	// still have been applied, or may be applied later. If the error also matches ErrResultUnknown,
+	// the command was applied, but its result is unknown because this node received it as part of a
+	// snapshot.
 	Propose(ctx context.Context, cmd []byte) (any, error)
 
 	// ProposeAsync is Propose without waiting. It never blocks. Commands are appended in the
@@ -183,15 +183,15 @@ type Timekeeper interface {
 
 // Reporter is for authors of Replicator drivers: an optional interface of a [Replicator] that knows
 // more about the cluster than its members. Without it, [Broker.ClusterStatus] shows no leader and
-// no missing nodes, a failover takes longer the more clients are absent, and the broker proposes
-// only commands that the release before it understands. A wrapper of package cluster has the level
-// of that package in any case.
+// no missing nodes, a failover takes longer the more clients are offline, and the broker proposes
+// only commands that the previous release understands. A wrapper of package cluster has the format
+// level of that package in any case.
 //
 // For a new cluster, FormatLevel may return the level of this version as a constant. To raise it
 // after an upgrade, use an entry of the log, so that all nodes change at the same position.
 type Reporter interface {
-	// FormatLevel returns the newest format level that all nodes support, those that are away
-	// included. It is at least 1, and never decreases. It must be fast, and may be called before
+	// FormatLevel returns the newest format level that all nodes support, including those that are
+	// offline. It is at least 1, and never decreases. It must be fast, and may be called before
 	// Start and during StateMachine.Apply.
 	//
 	// The StateMachine calls it while it applies an entry, also before Start has returned. All
@@ -205,18 +205,19 @@ type Reporter interface {
 type ClusterReport struct {
 	Leader   string // "" if this node knows none
 	Majority int    // how many voters the cluster needs
-	// Nodes are all nodes that belong to the cluster, also those that have failed or stopped.
+	// Nodes are all nodes that belong to the cluster, including those that have failed or stopped.
 	Nodes        []NodeReport
 	AppliedIndex uint64 // of the last log entry that this node has applied
 	Reason       string // why this node does not serve clients, in plain English; it may be ""
 	Disk         Disk   // of this node
-	// Open is set if anybody on another machine can use the ports that this node has for others.
+	// Open is set if anybody on another machine can use this node's cluster ports.
 	Open bool
-	// Problem is a mistake that keeps another node apart from this one, such as a wrong secret, or
-	// a slow disk, in plain English. It is "" if this node knows of none.
+	// Problem describes, in plain English, a misconfiguration that keeps another node from joining
+	// this one, such as a wrong secret, or reports a slow disk. It is "" if this node knows of
+	// none.
 	Problem string
-	// Warning is a sentence for the status about this node, which it names, or "". For example, the
-	// node has needed long for an entry of the log.
+	// Warning is a sentence about this node for the cluster status, or "". It includes the node's
+	// name. For example, it may say that a log entry took a long time.
 	Warning string
 }
 
@@ -238,16 +239,16 @@ type Disk struct {
 }
 
 // NodeRemover is for authors of Replicator drivers: an optional interface of a [Replicator] that
-// waits for nodes that are away. [Broker.RemoveNode] needs it.
+// waits for nodes that are offline. [Broker.RemoveNode] needs it.
 type NodeRemover interface {
 	// Remove makes the cluster forget a node that is not running. It tries until ctx ends.
 	Remove(ctx context.Context, node string) error
 }
 
-// HeldBack is for authors of Replicator drivers: an error that is not a failure. The receiving node
-// has accepted a batch, but queues of its clients are full. The broker then delays the
-// acknowledgements to the publishers by the given time, which slows them down. A Replicator that
-// reports nil instead loses no message, but does not slow down publishers.
+// HeldBack is for authors of Replicator drivers: an error that signals backpressure, not a failure.
+// The receiving node has accepted a batch, but queues of its clients are full. The broker then
+// delays the acknowledgements to the publishers by the given time, which slows them down. A
+// Replicator that reports nil instead loses no message, but does not slow down publishers.
 type HeldBack struct{ For time.Duration }
 
 // Error implements error.
@@ -294,10 +295,10 @@ type StateMachine interface {
 	// Apply, and writes the state as it was at the time of Snapshot.
 	Snapshot() (write func(w io.Writer) error, err error)
 
-	// Restore replaces the state by one that Snapshot wrote, on this or another node, perhaps
-	// with an earlier version of the program. It is called on the goroutine of Apply. If this
-	// node was a member before, it is no longer one: the Replicator applies none of its earlier
-	// commands after Restore, and calls NodeUp for it again.
+	// Restore replaces the state by one that Snapshot wrote, on this or another node, perhaps with
+	// an earlier version of the broker. It is called on the goroutine of Apply. If this node was a
+	// member before, it is no longer one: the Replicator applies none of its earlier commands after
+	// Restore, and calls NodeUp for it again.
 	Restore(r io.Reader) error
 
 	// Receive accepts a batch that another node has sent with Forward. It is called in the order of
@@ -314,16 +315,16 @@ type StateMachine interface {
 	// Serve answers a Call of another node. It may be called concurrently.
 	Serve(ctx context.Context, node string, request []byte) ([]byte, error)
 
-	// ServingChanged reports that the lease of this node has begun (true) or ended (false). Every
-	// end is reported, even if the lease has begun again by then: the broker waits for the next
+	// ServingChanged reports that the lease of this node has started (true) or ended (false). Every
+	// end is reported, even if the lease has started again by then: the broker waits for the next
 	// call after Serving has returned false. ServingChanged must not block.
 	ServingChanged(serving bool)
 }
 
 // WithServerReferences chooses the Server Reference for a client that this node sends to another
-// one. of gets the name of the client's listener, as in [ClientInfo], and a node that has a
-// ServerReference. It returns the address of the corresponding listener of that node, or "" if
-// there is none; the nodes can tell each other in their Attributes. It must not block.
+// one. The function of receives the name of the client's listener, as in [ClientInfo], and a node
+// that has a ServerReference. It returns the address of the corresponding listener of that node, or
+// "" if there is none; the nodes can tell each other in their Attributes. It must not block.
 //
 // By default, the ServerReference of a node is for the clients of the listener with that port. If
 // both nodes have the same port there, clients of other listeners get the other node's host with

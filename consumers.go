@@ -2,8 +2,8 @@ package shoal
 
 import "context"
 
-// Consumer describes what waits for a [Bridge], for the message rules, or for a subscription with a
-// name, in the whole cluster.
+// Consumer describes the cluster-wide backlog of a [Bridge], the message rules, or a durable
+// subscription.
 type Consumer struct {
 	// Name is that of a bridge, "shoal.rules" for the message rules, or "subscription/NAME".
 	Name string

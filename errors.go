@@ -31,8 +31,8 @@ var (
 	// ErrNotServing means that this node has no lease, because it cannot reach the majority of
 	// its cluster.
 	ErrNotServing = errs.ErrNotServing
-	// ErrQueueFull means that a Subscription without a Name has missed messages, because its
-	// buffer was full.
+	// ErrQueueFull means that a non-durable Subscription has missed messages, because its buffer
+	// was full.
 	ErrQueueFull = errs.ErrQueueFull
 	// ErrTakenOver means that another Subscription with the same Name, on this or another node,
 	// has taken over the session. Subscribe again to wait until the session is free.
@@ -44,8 +44,8 @@ var (
 	// These errors count as ErrTryAgain too: the reason codes Server unavailable (0x88) and Server
 	// busy (0x89), and, without a reason code, timeouts, a cancelled context, ErrClosed, errors of
 	// the network or of an HTTP request, a broken connection to a database, and the SQLSTATE
-	// classes 08, 53, 57 and 58. From an Authenticator, its optional interfaces and a
-	// ConnectInterceptor, so does any other I/O error, such as io.EOF or a missing file.
+	// classes 08, 53, 57 and 58. Any other I/O error, such as io.EOF or a missing file, also counts
+	// if it comes from an Authenticator, one of its optional interfaces or a ConnectInterceptor.
 	ErrTryAgain = errs.ErrTryAgain
 	// ErrSlowConsumer means that a client did not read the data that was sent to it in time.
 	ErrSlowConsumer = errs.ErrSlowConsumer
@@ -75,8 +75,9 @@ func (e *Error) Error() string {
 // Unwrap returns Err.
 func (e *Error) Unwrap() error { return e.Err }
 
-// ReasonCodeOf returns the reason code in err, or in an error that err wraps. It returns
-// otherwise if there is none, or if the code is below 0x80 and so does not stand for a failure.
+// ReasonCodeOf returns the reason code in err, or in an error that err wraps. It returns the
+// argument otherwise if there is none, or if the code is below 0x80 and so does not stand for a
+// failure.
 func ReasonCodeOf(err error, otherwise packets.ReasonCode) packets.ReasonCode {
 	return errs.ReasonCodeOf(err, otherwise)
 }

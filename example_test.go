@@ -21,7 +21,7 @@ import (
 	"github.com/shoalmq/shoal/topics"
 )
 
-// The program publishes and subscribes to its own broker.
+// The application publishes and subscribes to its own broker.
 func Example() {
 	ctx := context.Background()
 	b, err := shoal.New(shoal.WithListen("tcp://127.0.0.1:0"), shoal.WithAnonymous())
@@ -42,8 +42,8 @@ func Example() {
 	// Output: hello/shoal: hi
 }
 
-// A subscription with a Name keeps messages that were not acknowledged, and those that arrive while
-// it is closed.
+// A durable subscription keeps messages that were not acknowledged, and those that arrive while it
+// is closed.
 func ExampleSubscribeOptions() {
 	ctx := context.Background()
 	// With WithStorage or in a cluster, its session also survives the end of the process.
@@ -94,7 +94,7 @@ func ExampleSubscribeOptions() {
 	// two
 }
 
-// The program responds to requests, and sends one.
+// The application responds to requests, and sends one.
 func ExampleBroker_Request() {
 	ctx := context.Background()
 	b, err := shoal.New(shoal.WithAnonymous())

@@ -3,6 +3,7 @@ package shoal
 import (
 	"context"
 	"net"
+	"slices"
 	"time"
 
 	"github.com/shoalmq/shoal/packets"
@@ -30,11 +31,12 @@ type ConnectEvent struct {
 	// its CONNACK; see WithResponseInformation.
 	ResponseInformation string
 	// Rewrites translate the topics of this connection, before it gets its mount point and before
-	// its rights are checked. The first that matches applies. Messages for a subscription that was
-	// rewritten are translated back, also on later connections that have the same Rewrite.
+	// its permissions are checked. The first that matches applies. Messages for a subscription that
+	// was rewritten are translated back, also on later connections that have the same Rewrite.
 	Rewrites []*topics.Rewrite
-	// Subscriptions are made as if the client had sent them, but without a SUBACK. In a new session
-	// they are active on all nodes before the CONNACK. Those that are not allowed are left out.
+	// Subscriptions are created as if the client had sent them, but without a SUBACK. In a new
+	// session they are active on all nodes before the CONNACK. Those that are not allowed are left
+	// out.
 	Subscriptions []packets.Subscription
 }
 
@@ -56,8 +58,8 @@ func (c ClientInfo) OwnID() string {
 }
 
 // SubscribeInterceptor is called for each subscription in a SUBSCRIBE, after authorization and
-// before the subscription is made. An error refuses the subscription, also [ErrTryAgain]: the
-// client sees that in the SUBACK, and what it had subscribed to before stays.
+// before the subscription is made. An error refuses the subscription, and so does [ErrTryAgain].
+// The client sees the refusal in the SUBACK, and keeps its earlier subscriptions.
 type SubscribeInterceptor interface {
 	InterceptSubscribe(ctx context.Context, e *SubscribeEvent) error
 }
@@ -72,15 +74,17 @@ type SubscribeEvent struct {
 
 // PublishInterceptor decides whether a client's message is acknowledged. Its error says how:
 //
-//   - [ErrTryAgain], or what counts as that, withholds the acknowledgement. The broker closes the
-//     connection, and a client with a persistent session sends this message and the later ones
-//     again, in order. Return it when your database is down. A message of QoS 0 is dropped.
-//   - An [*Error] refuses the message for good. MQTT 3 has no refusals, so such a client gets an
-//     acknowledgement, and the message is dropped.
-//   - Any other error refuses a message of MQTT 5, and counts as ErrTryAgain with MQTT 3.
+//   - [ErrTryAgain], or an equivalent error, leaves the message unacknowledged. The broker closes
+//     the connection, and a client with a persistent session sends this message and the later ones
+//     again, in order. Return it when your database is down. A QoS 0 message is dropped.
+//   - An [*Error] refuses the message permanently. MQTT 3 has no negative acknowledgement, so such
+//     a client gets an acknowledgement, and the message is dropped.
+//   - Any other error refuses the message of an MQTT 5 client, and counts as ErrTryAgain
+//     with MQTT 3.
 //
 // It is called for each message that a client publishes, after authorization and before the message
-// is stored or routed. To store each message exactly once, use a named [Broker.Subscribe] instead.
+// is stored or routed. To store each message exactly once, use a durable subscription (see
+// [Broker.Subscribe]) instead.
 type PublishInterceptor interface {
 	InterceptPublish(ctx context.Context, e *PublishEvent) error
 }
@@ -98,14 +102,15 @@ type PublishEvent struct {
 }
 
 // Consume takes the message for the interceptor, which then returns nil. The broker acknowledges
-// the message, and gives it to no subscriber, observer or further interceptor. That is no drop.
+// the message, and gives it to no subscriber, observer or further interceptor. The message does not
+// count as dropped.
 func (e *PublishEvent) Consume() { e.consumed = true }
 
 // AcknowledgeLater lets the function of [WithPublishHandler] return before it has finished with a
 // message, so that the broker reads the client's next one meanwhile. If that function returns nil,
 // the message is acknowledged when done is called with nil, on any goroutine. An error refuses it,
-// without a Reason String, and closes a connection of MQTT 3; see also [ErrTryAgain]. done must be
-// called in any case, and the function must limit how many messages it has.
+// without a Reason String, and closes an MQTT 3 connection; see also [ErrTryAgain]. done must be
+// called in any case, and the function must limit how many messages are outstanding.
 //
 // ok is true for clients and [Broker.PublishBatch]. For any other event, such as that of
 // [Broker.Publish], the function must finish before it returns.
@@ -117,31 +122,44 @@ func (e *PublishEvent) AcknowledgeLater() (done func(error), ok bool) {
 }
 
 // WithPublishHandler gives the messages with the TopicName "name/argument/topic" to handle, and to
-// no subscriber. name is one level that begins with "$", such as "$delayed"; argument is one level.
+// no subscriber. name is one level that starts with "$", such as "$delayed"; argument is one level.
 //
-// The broker first treats the message like one to the topic: it rewrites that, adds the mount
-// point, checks limits and rights, and calls the publish interceptors. It then calls handle on the
-// goroutine of the connection, and acknowledges the message when handle returns nil; see also
-// [PublishEvent.AcknowledgeLater]. [Broker.Publish] calls handle too, with an empty Client. Wills
-// and the messages of bridges are not given to it.
+// The broker first treats the message as if it were published to topic: it rewrites the topic, adds
+// the mount point, checks limits and permissions, and calls the publish interceptors. It then calls
+// handle on the goroutine of the connection, and acknowledges the message when handle returns nil;
+// see also [PublishEvent.AcknowledgeLater]. [Broker.Publish] calls handle too, with an empty
+// Client. Wills and the messages of bridges are not given to it.
 //
-// An error refuses the message; an [*Error] chooses the reason code. MQTT 3 has no refusals, so the
-// broker closes the connection, unless the code says that the message will never be accepted: Topic
-// Name invalid (0x90) or Not authorized (0x87). [ErrTryAgain] closes it in all versions.
+// An error refuses the message; an [*Error] chooses the reason code. MQTT 3 has no negative
+// acknowledgement, so the broker closes the connection, unless the code says that the message will
+// never be accepted: Topic Name invalid (0x90) or Not authorized (0x87). [ErrTryAgain] closes it in
+// all versions.
 func WithPublishHandler(name string,
 	handle func(ctx context.Context, argument string, e *PublishEvent) error,
 ) Option {
 	return func(c *config) { c.handlers = append(c.handlers, handler{name, handle}) }
 }
 
+// WithUserProperties appends the result of add to the User Properties of each new message whose
+// topic matches one of the filters. Unlike an interceptor, it covers every publisher: clients,
+// wills, bridges and the application. It runs after the interceptors, so its properties are the
+// last ones. Package hook/origin uses it.
+//
+// add runs on the publisher's goroutine, and may be called twice for a message. It must neither
+// keep the message nor publish. The message has its Time, but no ID yet.
+func WithUserProperties(filters []string, add func(Message) []packets.UserProperty) Option {
+	source := propertySource{slices.Clone(filters), add}
+	return func(c *config) { c.properties = append(c.properties, source) }
+}
+
 // DeliverInterceptor is called for each message before it is sent to a client of this node, or
 // returned by [Subscription.Next]. This includes queued and retained messages, and those of the
 // $SYS topics. It is not called again when a message is sent again after a reconnect.
 //
-// An error drops the message for that client. If the message came through a shared
-// subscription, no other member of the group gets it instead. After [ErrTryAgain] the message and
-// the later ones wait, and the interceptor is called again a second later; only a subscription of
-// the program without a Name loses the message.
+// An error drops the message for that client. If the message came through a shared subscription, no
+// other member of the group gets it instead. After [ErrTryAgain] the message and the later ones
+// wait, and the interceptor is called again a second later; only a non-durable subscription of the
+// application loses the message.
 //
 // It is called on a goroutine of the receiving client, as soon as the message can be sent.
 // While it blocks, only that client waits. It may publish.
@@ -162,8 +180,8 @@ type WillInterceptor interface {
 }
 
 // TopicReserver is a hook that publishes below topics of its own. No client may publish there, nor
-// have its will there, whatever the [Authorizer] says. [New] calls ReservedTopics once. Each is a
-// first level that begins with "$", such as "$presence".
+// have its will there, whatever the [Authorizer] says. [New] calls ReservedTopics once. Each result
+// is a first topic level that starts with "$", such as "$presence".
 type TopicReserver interface {
 	ReservedTopics() []string
 }
@@ -180,7 +198,7 @@ type ConnectedEvent struct {
 	SessionPresent bool
 	CleanStart     bool
 	// Number orders the ConnectedEvents and DisconnectedEvents of one client, also across nodes:
-	// the later one has the greater Number. A new cluster begins again with small ones.
+	// the later one has the greater Number. A new cluster starts again with small numbers.
 	Number uint64
 }
 
@@ -235,16 +253,16 @@ type UnsubscribedEvent struct {
 	Index    int
 }
 
-// PublishObserver is called for each message that was published on this node, after the message
-// was routed: messages of clients, their wills, and messages of the program. The message is
-// valid only during the call; clone what you keep. An observer that publishes is called for its
-// own messages as well.
+// PublishObserver is called for each message that was published on this node, after the message was
+// routed: messages of clients, their wills, and messages of the application. The message is valid
+// only during the call; clone what you keep. An observer that publishes is called for its own
+// messages as well.
 type PublishObserver interface {
 	Published(e PublishedEvent)
 }
 
 // PublishedEvent describes a published message for a [PublishObserver]. ClientID and Client are
-// empty if the program has published the message.
+// empty if the application has published the message.
 type PublishedEvent struct {
 	ClientID string
 	// Will reports whether the message is the client's will.
@@ -260,9 +278,9 @@ type SessionObserver interface {
 	SessionEnded(clientID string)
 }
 
-// OptionalHooks is a hook or a [Bridge] that needs further hooks only with some settings. The
-// broker works for a hook even if that ignores the event, so such methods belong to values of their
-// own. [New] calls OptionalHooks once, and registers each value as [WithHook] does.
+// OptionalHooks is a hook or a [Bridge] that needs further hooks only with some settings. A
+// registered hook costs the broker work even if it ignores the event, so put such methods on
+// separate values. [New] calls OptionalHooks once, and registers each value as [WithHook] does.
 type OptionalHooks interface {
 	OptionalHooks() []any
 }
@@ -314,8 +332,8 @@ type WillEvent struct {
 }
 
 // RetainedObserver is called when a retained message was set, replaced or removed. In a cluster,
-// one node reports a change: the node through which it was made, or for an expiry the member with
-// the first name. Messages that are restored at a start are not reported.
+// one node reports a change: the node through which it was made, or for an expiry the member whose
+// name sorts first. Messages that are restored at a start are not reported.
 //
 // The calls are made in order on a separate goroutine, behind a queue of 65,536 events. If the
 // queue is full, further events are lost and counted in Metrics.DropEventsLost.

@@ -10,8 +10,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/broker/admission"
-	"github.com/shoalmq/shoal/internal/broker/view"
+	"github.com/shoalmq/shoal/internal/broker/bans"
+	"github.com/shoalmq/shoal/internal/broker/monitor"
 	"github.com/shoalmq/shoal/internal/operate/inspect"
 	"github.com/shoalmq/shoal/internal/operate/reshape"
 	"github.com/shoalmq/shoal/packets"
@@ -22,13 +22,14 @@ type Paging struct {
 	// Cursor is Page.Next of the previous page, or "" for the first page. It is safe in a URL, does
 	// not expire, and works on any node. Use it with the same query.
 	Cursor string
-	// Limit is the most items on the page. Default 100; more than 1,000 count as 1,000.
+	// Limit is the maximum number of items on the page. Default 100; more than 1,000
+	// count as 1,000.
 	Limit int
 }
 
 // Page is a part of a list. A list is not a snapshot: an item that exists from the first page to
 // the last is on exactly one of them, and others may or may not be. Only a session that moves to
-// another node between the answers of the two can be missed.
+// another node between the answers of the two nodes can be missed.
 type Page[T any] struct {
 	// Items may be fewer than Paging.Limit even if more follow: if they are large, or if a search
 	// has taken two seconds.
@@ -76,11 +77,11 @@ type ClientQuery struct {
 	State   ClientState
 	// MinQueued selects sessions with at least this many messages, queued or in flight.
 	MinQueued int
-	// Sort is "queued" (with those in flight), "dropped" or "rate", for the clients with the most
-	// first; "" sorts by ClientID. The first two pages then examine all sessions, and the first
-	// one by rate measures for a second. Further pages keep the order of the second for up to a
-	// minute. A client whose value changes, or that moves to another node, may be on two pages
-	// or on none.
+	// Sort is "queued" (including messages in flight), "dropped" or "rate", which list the clients
+	// with the highest value first; "" sorts by ClientID. When sorting by a value, the first two
+	// pages examine all sessions, and the first one by rate measures for a second. Further pages
+	// keep the order of the second for up to a minute. A client whose value changes, or that moves
+	// to another node, may be on two pages or on none.
 	Sort string
 }
 
@@ -92,8 +93,8 @@ type Client struct {
 	State    ClientState
 	// User is the Name of the client's Principal. With WithAnonymous it is the User Name.
 	User string
-	// Program is set for one of the broker's own sessions, such as that of a bridge. No list has
-	// these, but [Broker.Client] describes them.
+	// Program is set for a system session, such as that of a bridge. Lists omit system sessions,
+	// but [Broker.Client] describes them.
 	Program bool
 
 	Address        string // of the client, usually "ip:port"
@@ -130,12 +131,12 @@ type ClientOptions struct {
 	// Payloads includes the payload and the properties of the will.
 	Payloads bool
 	// Ended describes the last session if the client has none, with the state ClientEnded, and its
-	// end in ExpiresAt. Each node remembers several thousand, until it is restarted.
+	// end in ExpiresAt. Each node remembers several thousand ended sessions, until it is restarted.
 	Ended bool
 }
 
-// ClientDetail is all that the broker knows of one client, except for its messages; see
-// [Broker.QueuedMessages].
+// ClientDetail is everything that the broker knows about one client, except for its
+// messages; see [Broker.QueuedMessages].
 type ClientDetail struct {
 	Client
 	// Connection is nil while the client is disconnected.
@@ -202,9 +203,10 @@ type MessageInfo struct {
 	QoS       packets.QoS
 	Retain    bool
 	Publisher string    // ClientID; "" for the program
+	User      string    // see Message.User
 	Size      int       // of the payload, in bytes
 	ExpiresAt time.Time // zero if the message does not expire
-	// Age is the time since the message was published. If a release before 0.5 got it, Age may
+	// Age is the time since the message was published. If a release before 0.5 received it, Age may
 	// count from a restart, a move or a failover, and then AgeIsMinimum is set.
 	Age          time.Duration
 	AgeIsMinimum bool
@@ -261,7 +263,7 @@ type FilterQuery struct {
 	Node   string // count only the subscriptions on this node
 }
 
-// FilterCount says how many subscriptions have one TopicFilter, those of the program included.
+// FilterCount says how many subscriptions have one TopicFilter, those of the application included.
 type FilterCount struct {
 	TopicFilter   string
 	Subscriptions int
@@ -297,8 +299,8 @@ type GroupMember struct {
 
 // RetainedQuery selects retained messages.
 type RetainedQuery struct {
-	// Filter is a TopicFilter. "" selects all messages; unlike "#", also those whose topics begin
-	// with "$". The $SYS topics are not stored, and so not listed.
+	// Filter is a TopicFilter. "" selects all messages; unlike "#", that includes those whose topics
+	// start with "$". The $SYS topics are not stored, and so not listed.
 	Filter   string
 	Payloads bool
 }
@@ -314,7 +316,7 @@ type RetainedLevel struct {
 }
 
 // Clients returns an iterator over the clients of the whole cluster, connected or not, sorted by
-// ClientID. It leaves out the broker's own sessions; see [Broker.Consumers].
+// ClientID. It leaves out the system sessions; see [Broker.Consumers].
 //
 //	for c, err := range b.Clients(ctx, shoal.ClientQuery{User: "anna"}) {
 //		if err != nil {
@@ -323,26 +325,26 @@ type RetainedLevel struct {
 //		…
 //	}
 //
-// This and the other iterators fetch one [Page] after another. They yield at most one error, and
-// end with it. If it is an [*UnansweredError], they have yielded all items of the other nodes.
+// This and the other iterators fetch one [Page] after another. They yield at most one error, as
+// their last item. If it is an [*UnansweredError], they have yielded all items of the other nodes.
 // While the broker has traffic, long listings pause between pages, so that they do not slow it
 // down.
 //
-// While this node does not serve, it shows the sessions that it still has, although other nodes may
+// While this node is not serving, it shows the sessions that it still has, although other nodes may
 // have taken them over. It names the nodes that it cannot reach as unanswered.
 func (b *Broker) Clients(ctx context.Context, q ClientQuery) iter.Seq2[Client, error] {
 	return allPages(ctx, b.ClientsPage, q)
 }
 
-// ClientsPage returns one page of [Broker.Clients]. It covers the whole cluster.
-// While this node does not serve, see [Broker.Clients].
+// ClientsPage returns one page of [Broker.Clients]. It covers the whole cluster. While
+// this node is not serving, see [Broker.Clients].
 func (b *Broker) ClientsPage(ctx context.Context, q ClientQuery, p Paging) (Page[Client], error) {
 	return onePage(ctx, partsOf(b).inspector.Clients, q, p, publicListedClient)
 }
 
 // Client describes one client, on whichever node it is. The error is [ErrNoSession] if it has no
-// session, and an [*UnansweredError] if its node does not answer.
-// While this node does not serve, see [Broker.Clients].
+// session, and an [*UnansweredError] if its node does not answer. While this node is not serving,
+// see [Broker.Clients].
 func (b *Broker) Client(ctx context.Context, clientID string, o ClientOptions,
 ) (ClientDetail, error) {
 	inspector := partsOf(b).inspector
@@ -351,15 +353,14 @@ func (b *Broker) Client(ctx context.Context, clientID string, o ClientOptions,
 
 // QueuedMessages returns an iterator over the messages of a session, in the order of their
 // delivery: first those in flight. Its errors are those of [Broker.Client]. The session may be on
-// any node.
-// While this node does not serve, see [Broker.Clients].
+// any node. While this node is not serving, see [Broker.Clients].
 func (b *Broker) QueuedMessages(ctx context.Context, q QueueQuery,
 ) iter.Seq2[QueuedMessage, error] {
 	return allPages(ctx, b.QueuedMessagesPage, q)
 }
 
 // QueuedMessagesPage returns one page of [Broker.QueuedMessages]. The session may be on any node.
-// While this node does not serve, see [Broker.Clients].
+// While this node is not serving, see [Broker.Clients].
 func (b *Broker) QueuedMessagesPage(ctx context.Context, q QueueQuery, p Paging,
 ) (Page[QueuedMessage], error) {
 	return onePage(ctx, partsOf(b).inspector.QueuedMessages, q, p, publicQueuedMessage)
@@ -367,28 +368,27 @@ func (b *Broker) QueuedMessagesPage(ctx context.Context, q QueueQuery, p Paging,
 
 // Subscriptions returns an iterator over the subscriptions of all sessions in the cluster, sorted
 // by ClientID and TopicFilter. A [Subscription] without a Name has no session, and is not listed.
-// While this node does not serve, see [Broker.Clients].
+// While this node is not serving, see [Broker.Clients].
 func (b *Broker) Subscriptions(ctx context.Context, q SubscriptionQuery,
 ) iter.Seq2[ClientSubscription, error] {
 	return allPages(ctx, b.SubscriptionsPage, q)
 }
 
-// SubscriptionsPage returns one page of [Broker.Subscriptions]. It covers the whole cluster.
-// While this node does not serve, see [Broker.Clients].
+// SubscriptionsPage returns one page of [Broker.Subscriptions]. It covers the whole cluster. While
+// this node is not serving, see [Broker.Clients].
 func (b *Broker) SubscriptionsPage(ctx context.Context, q SubscriptionQuery, p Paging,
 ) (Page[ClientSubscription], error) {
 	return onePage(ctx, partsOf(b).inspector.Subscriptions, q, p, publicClientSubscription)
 }
 
-// Filters returns an iterator over the TopicFilters that have subscribers in the cluster, in
-// sorted order.
-// While this node does not serve, see [Broker.Clients].
+// Filters returns an iterator over the TopicFilters that have subscribers in the cluster, in sorted
+// order. While this node is not serving, see [Broker.Clients].
 func (b *Broker) Filters(ctx context.Context, q FilterQuery) iter.Seq2[FilterCount, error] {
 	return allPages(ctx, b.FiltersPage, q)
 }
 
-// FiltersPage returns one page of [Broker.Filters]. It covers the whole cluster.
-// While this node does not serve, see [Broker.Clients].
+// FiltersPage returns one page of [Broker.Filters]. It covers the whole cluster. While
+// this node is not serving, see [Broker.Clients].
 func (b *Broker) FiltersPage(ctx context.Context, q FilterQuery, p Paging,
 ) (Page[FilterCount], error) {
 	return onePage(ctx, partsOf(b).inspector.Filters, q, p,
@@ -396,13 +396,13 @@ func (b *Broker) FiltersPage(ctx context.Context, q FilterQuery, p Paging,
 }
 
 // SharedGroups returns an iterator over the shared subscriptions of the cluster, sorted by Name.
-// While this node does not serve, see [Broker.Clients].
+// While this node is not serving, see [Broker.Clients].
 func (b *Broker) SharedGroups(ctx context.Context, q FilterQuery) iter.Seq2[SharedGroup, error] {
 	return allPages(ctx, b.SharedGroupsPage, q)
 }
 
-// SharedGroupsPage returns one page of [Broker.SharedGroups]. It covers the whole cluster.
-// While this node does not serve, see [Broker.Clients].
+// SharedGroupsPage returns one page of [Broker.SharedGroups]. It covers the whole cluster. While
+// this node is not serving, see [Broker.Clients].
 func (b *Broker) SharedGroupsPage(ctx context.Context, q FilterQuery, p Paging,
 ) (Page[SharedGroup], error) {
 	return onePage(ctx, partsOf(b).inspector.SharedGroups, q, p,
@@ -421,7 +421,7 @@ func (b *Broker) RetainedMessages(ctx context.Context, q RetainedQuery,
 func (b *Broker) RetainedMessagesPage(ctx context.Context, q RetainedQuery, p Paging,
 ) (Page[MessageInfo], error) {
 	return onePage(ctx, partsOf(b).inspector.RetainedMessages, q, p,
-		func(m view.MessageInfo) MessageInfo { return MessageInfo(m) })
+		func(m monitor.MessageInfo) MessageInfo { return MessageInfo(m) })
 }
 
 // RetainedLevels returns an iterator over the children of one level in the tree of retained
@@ -445,7 +445,7 @@ func (b *Broker) RetainedLevelsPage(ctx context.Context, prefix string, p Paging
 // cluster.
 func (b *Broker) BansPage(ctx context.Context, search string, p Paging) (Page[Ban], error) {
 	return onePage(ctx, partsOf(b).inspector.Bans, search, p,
-		func(ban admission.Ban) Ban { return Ban(ban) })
+		func(ban bans.Ban) Ban { return Ban(ban) })
 }
 
 // ExplainRequest describes a message and its intended recipient for [Broker.Explain].
@@ -516,7 +516,7 @@ type Explanation struct {
 	Matching []ClientSubscription
 	Nearest  string
 	QoS      packets.QoS // with which the client would get the message
-	Drops    []DropCount // see ClientDetail
+	Drops    []DropCount // see ClientDetail; also what the previous session has discarded
 }
 
 // Finding is the result of one check of [Broker.Explain].
@@ -530,8 +530,8 @@ type Finding struct {
 // is, and if not, why. It publishes nothing. It calls the [Authorizer], and quotes its errors, but
 // it calls no interceptor: use [Broker.Trace] to see what those do.
 //
-// A client without a session is a result, and no error. The error is an [*UnansweredError] if the
-// client's node does not answer. While this node does not serve, see [Broker.Clients].
+// A client without a session is a normal result, not an error. The error is an [*UnansweredError]
+// if the client's node does not answer. While this node is not serving, see [Broker.Clients].
 func (b *Broker) Explain(ctx context.Context, r ExplainRequest) (Explanation, error) {
 	topic, handled := b.handledTopic(r.Topic)
 	if handled {
@@ -560,14 +560,17 @@ type TraceOptions struct {
 	// ClientID follows the connections of a client, the messages for it, and the messages from it
 	// to their recipients.
 	ClientID string
-	// Address follows the clients in a network, also those that are refused.
+	// Address follows the clients in a network, including those that are
+	// refused.
 	Address netip.Prefix
 	// Filter follows the messages whose topics match a TopicFilter, and the subscriptions that
 	// overlap with it.
 	Filter string
-	// Duration is when the trace ends. Default one minute, at most one hour.
+	// Duration is how long the trace runs. Default one minute, at most one
+	// hour.
 	Duration time.Duration
-	// MaxEvents is after how many events it ends. Default 10,000, at most 1,000,000.
+	// MaxEvents is the number of events after which the trace ends. Default 10,000, at
+	// most 1,000,000.
 	MaxEvents int
 	// PayloadBytes is how much of each payload the events have. Default 0, at most 4,096.
 	// Passwords and Authentication Data are never part of a trace.
@@ -627,13 +630,13 @@ type Trace struct {
 
 // Trace starts to follow a client, an address or a TopicFilter on all nodes. When it returns, the
 // nodes record events; one that does not answer is reported by a [TraceGap]. The trace ends at the
-// limits of o, when ctx ends, or with [Trace.Close]. It also works while this node does not serve.
+// limits of o, when ctx ends, or with [Trace.Close]. It also works while this node is not serving.
 //
 // Each node takes part in at most 8 traces at a time; a further one fails with Quota exceeded
 // (0x97). A trace never makes clients wait: if the caller reads too slowly, events are lost, and a
 // TraceGap says how many.
 func (b *Broker) Trace(ctx context.Context, o TraceOptions) (*Trace, error) {
-	t, err := partsOf(b).inspector.Trace(ctx, inspect.TraceOptions(o))
+	t, err := partsOf(b).inspector.Trace(ctx, monitor.TraceOptions(o))
 	if err != nil {
 		return nil, inspectError(err)
 	}

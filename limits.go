@@ -9,9 +9,10 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/memory"
+	"github.com/shoalmq/shoal/internal/broker/backpressure"
 	"github.com/shoalmq/shoal/internal/broker/limits"
-	"github.com/shoalmq/shoal/internal/broker/protected"
-	"github.com/shoalmq/shoal/internal/broker/quota"
+	"github.com/shoalmq/shoal/internal/operate/reshape"
+	"github.com/shoalmq/shoal/internal/state/naming"
 	"github.com/shoalmq/shoal/internal/store/kv"
 )
 
@@ -35,11 +36,11 @@ type Limits struct {
 	// messages to an MQTT 5 client. The client's own Topic Alias Maximum can lower it. Default
 	// 64.
 	OutboundTopicAliases uint16
-	// InFlight is the number of QoS 1 and 2 messages that the broker sends to a client before
-	// it waits for acknowledgements. The Receive Maximum of an MQTT 5 client can lower it.
-	// With few, a subscriber of hundreds of publishers cannot keep up with them. Default 16,384.
+	// InFlight is the number of QoS 1 and 2 messages that the broker sends to a client before it
+	// waits for acknowledgements. The Receive Maximum of an MQTT 5 client can lower it. With a low
+	// value, a subscriber of hundreds of publishers cannot keep up with them. Default 16,384.
 	InFlight uint16
-	// InFlightMinimum is the number of unacknowledged messages with which a connection begins. The
+	// InFlightMinimum is the initial size of a connection's window of unacknowledged messages. The
 	// window then grows to as many as the client acknowledges in a second, up to InFlight, so that
 	// PINGRESP and SUBACK do not wait long behind a backlog. For a client that acknowledges in
 	// batches, it grows fourfold with each batch, as long as that makes the client faster. The
@@ -55,7 +56,7 @@ type Limits struct {
 	SessionExpiryMaximum uint32
 	// MessageExpiryMaximum is the longest Message Expiry Interval, in seconds. A message with a
 	// longer one, or with none, gets this one when it is published. That holds for MQTT 3, wills,
-	// retained messages, bridges and the program too, and in every queue. A stream keeps the
+	// retained messages, bridges and the application too, and in every queue. A stream keeps the
 	// publisher's own interval, because it has its own limits. Default: no limit.
 	MessageExpiryMaximum uint32
 	// QueuedMessages and QueuedBytes limit the queue of one client, which includes the messages
@@ -63,11 +64,12 @@ type Limits struct {
 	// a message of any size.
 	//
 	// For a queue in memory, the defaults are 100,000 messages and 64 MiB, or MaximumPacketSize if
-	// that is larger. By default, a queue in a store has no limit of messages, and grows to a third
-	// of the room that is still free there, or to 1 GiB if the store does not tell. When the
-	// store is short of space, it may still grow to an equal share, and offline clients that have
-	// more lose their oldest messages. While its client is connected, publishers are slowed down at
-	// the same size as for a queue in memory.
+	// that is larger. By default, a stored queue has no limit on the number of messages. It can use
+	// up to a quarter of the available space (a third of what is still free), or 1 GiB if the store
+	// does not report its free space. When the store is short of space, a queue may still grow to
+	// an equal share, and offline clients that use more than that share lose their oldest messages.
+	// While the client is connected, backpressure on publishers starts at the same size as for a
+	// queue in memory.
 	QueuedMessages int
 	QueuedBytes    int
 	WhenFull       QueuePolicy
@@ -79,9 +81,9 @@ type Limits struct {
 	// messages are dropped. Defaults 256 KiB and 4 MiB.
 	OutboxBytes int
 	QoS0Bytes   int
-	// QoS0Wait is how long a message of QoS 0 waits for a client that gets them faster than it
-	// reads. Then it is dropped, so that the client gets recent ones. The messages of a burst that
-	// is over wait four times as long. Default 8 s.
+	// QoS0Wait is how long a QoS 0 message waits for a client that gets them faster than it reads.
+	// Then it is dropped, so that the client gets recent ones. Once a burst has ended, its messages
+	// wait four times as long. Default 8 s.
 	QoS0Wait time.Duration
 	// BurstBytes is how far a client that keeps reading may exceed QueuedBytes, with any number of
 	// messages, and QoS0Bytes. It does not apply to limits that are set below their defaults, nor
@@ -89,8 +91,8 @@ type Limits struct {
 	// times BurstBytes. Default 64 MiB; 1 turns it off.
 	BurstBytes int
 	// ConnectTimeout is the time in which a new connection must have sent its CONNECT and been
-	// authenticated. Its time in line for a TLS handshake, a password hash or the cluster does not
-	// count. Default 10 s.
+	// authenticated. Time spent waiting in line for a TLS handshake, a password hash or the cluster
+	// does not count. Default 10 s.
 	ConnectTimeout time.Duration
 	// WriteTimeout is how long a client may read nothing while data waits for it. Then the
 	// broker closes the connection. The default is 30 s, or one and a half times the client's Keep
@@ -126,25 +128,27 @@ type QueuePolicy uint8
 
 // The queue policies.
 const (
-	// QueueWait slows down the publishers, on all nodes: their acknowledgements are delayed by
-	// up to 2 s, so that they publish as fast as the client reads. During that time the queue
-	// may grow to twice its limit, or by Limits.BurstBytes. The broker drops the message, with the
-	// reason queue_full, if it does not fit even then, or if the client is disconnected or has
-	// acknowledged nothing for 2 s. The client is then disconnected with Quota exceeded (0x97), and
-	// its next CONNACK has Session Present 0. It keeps its subscriptions and the other messages.
+	// QueueWait applies backpressure to the publishers on all nodes: their acknowledgements are
+	// delayed by up to 2 s, so that they publish as fast as the client reads. During that time the
+	// queue may grow to twice its limit, or by Limits.BurstBytes. The broker drops the message,
+	// with the reason queue_full, if it does not fit even then, or if the client is disconnected or
+	// has acknowledged nothing for 2 s. The client is then disconnected with Quota exceeded (0x97),
+	// and its next CONNACK has Session Present 0. It keeps its subscriptions and the other
+	// messages.
 	//
 	// A client that returns to a long queue loses nothing while that queue gets shorter. It is not
 	// disconnected for further drops until it has caught up.
 	//
-	// Publishers do not wait for a client that would need more than 2 s to make room. After 3 s
-	// they also stop waiting if another subscriber could get the message sooner: one with room on
+	// Publishers do not wait for a client that would need more than 2 s to make space. After 3 s
+	// they also stop waiting if another subscriber could get the message sooner: one with space on
 	// the same node, or any on another node. The log then names the slow client.
 	QueueWait QueuePolicy = iota
 	// QueueDropNewest drops the new message. As with QueueDropOldest, the client is not told.
 	QueueDropNewest
-	// QueueDropOldest drops the oldest messages in the queue to make room for the new one.
+	// QueueDropOldest drops the oldest messages in the queue to make space for the new one. A
+	// stored queue stays on the disk, where it exceeds its limit until they have been removed.
 	QueueDropOldest
-	// QueueWaitAlways is QueueWait, but publishers also wait if that delays other subscribers.
+	// QueueWaitAlways is like QueueWait, but publishers wait even if that delays other subscribers.
 	QueueWaitAlways
 )
 
@@ -155,13 +159,13 @@ func WithLimits(l Limits) Option { return func(c *config) { c.limits = l } }
 // limits for topic aliases may be lower than configured, because of the cluster or of
 // [Capabilities].
 func (b *Broker) Limits() Limits {
-	return publicLimits(partsOf(b).engine.Limits())
+	return reshape.To[Limits](partsOf(b).engine.Limits())
 }
 
 // SetLimits replaces the limits of [WithLimits]. Zero fields mean the default. No client is
 // disconnected. Connected clients keep the limits that the CONNACK told them, and the limits of
 // their queue, until they connect again. The queue of a client of [WithRefuseWhenFull] gets its new
-// limits at once. It concerns only this node; call it on each.
+// limits at once. It affects only this node; call it on each.
 func (b *Broker) SetLimits(l Limits) error {
 	if err := l.validate(); err != nil {
 		return errs.Invalid(err)
@@ -206,38 +210,41 @@ func (l *Limits) validate() error {
 	return errors.Join(errs...)
 }
 
-// WithRefuseWhenFull names the clients and shared groups that refuse messages while their queue is
-// full, as bridges, message rules and subscriptions with a Name do. Other clients lose messages
-// then. It may be used several times. Give all nodes the same names:
+// WithRefuseWhenFull names the clients and shared groups that apply backpressure: when their queue
+// is full, publishers wait, and no message is lost. Bridges, message rules and durable
+// subscriptions do this by default. All other clients lose messages when their queue is full. The
+// option may be used several times. Give all nodes the same names:
 //
 //   - "client:backend" is the client with the ClientID "backend".
 //   - "group:workers" stands for all members of the shared groups "$share/workers/…".
 //
 // For a tenant's client or group, put [TenantPrefix] after the colon. A group refuses only if none
-// of its members has room. The queues of these clients count for no limit of bytes that clients
-// share. Whoever may use such a ClientID or ShareName can hold up publishers. So name the group in
-// an access rule (see package auth/acl), and let the client create a persistent session, which then
-// belongs to its user. The status warns of a name that anybody may use, but cannot tell that if an
-// [Authorizer] of your own decides.
+// of its members has space. The queues of these clients do not count towards the byte limits that
+// clients share. Whoever may use such a ClientID or ShareName can block publishers. So name the
+// group in an access rule (see package auth/acl), and let the client create a persistent session,
+// which then belongs to its user. The status warns of a name that anybody may use, but it cannot
+// detect that with a custom [Authorizer].
 //
-// No subscriber gets a message of QoS 1 or 2 for a full queue. The broker holds the message, and
-// its publisher waits for the acknowledgement until a tenth of the queue is free; see
-// [WithRefusalCodes]. The queue still takes wills, and the messages that were on their way.
+// While such a queue is full, a QoS 1 or 2 message for it is not delivered to any subscriber. The
+// broker holds the message, and its publisher waits for the acknowledgement until a tenth of the
+// queue is free; see [WithRefusalCodes]. The queue still accepts wills, and the messages that were
+// on their way.
 //
-// A subscription also refuses while it is closed, and a client while it is away. The session of a
-// removed bridge never refuses.
+// A durable subscription also applies backpressure while it is closed, and so does a listed client
+// while it is offline. The session of a removed bridge never does.
 //
-// A queue refuses only what its client may read, and no longer slows publishers down first. A
-// sticky group refuses when its active member is full. A member with QoS 0 always has room. A
-// consumer whose queue is full can still publish its replies, for which at least 32 MiB are
-// reserved. At the memory limit, these queues refuse where others drop.
+// A queue applies backpressure only for messages that its client may read, and publishers are not
+// slowed down before it is full. A sticky group applies it when its active member is full. A member
+// with QoS 0 never counts as full. A consumer whose queue is full can still publish its replies,
+// for which at least 32 MiB are reserved. At the memory limit, these queues apply backpressure
+// where other queues drop messages.
 func WithRefuseWhenFull(names ...string) Option {
 	return func(c *config) { c.refusing = append(c.refusing, names...) }
 }
 
-// WithDropWhenFull names the bridges, and the subscriptions with a Name, that drop acknowledged
-// messages while their queue is full, and so hold up no publisher. The message rules are
-// "shoal.rules". Limits.WhenFull says which messages are dropped. Give all nodes the same names.
+// WithDropWhenFull names the bridges and durable subscriptions that drop acknowledged messages
+// while their queue is full, instead of applying backpressure. The message rules are "shoal.rules".
+// Limits.WhenFull says which messages are dropped. Give all nodes the same names.
 func WithDropWhenFull(names ...string) Option {
 	return func(c *config) { c.dropping = append(c.dropping, names...) }
 }
@@ -276,26 +283,27 @@ type ClientLimits struct {
 // nine tenths of the given number of bytes, the broker refuses new work: CONNECT with Server
 // busy (0x89), new subscriptions and messages with Quota exceeded (0x97).
 //
-// Before it refuses a message, the broker stops reading from its publisher for up to 2 s,
-// because memory may become free in that time. QoS 0 messages are then dropped, with the reason
-// memory. Publishers of QoS 1 and 2 get no answer until memory is free; see [WithRefusalCodes].
-// The broker also closes connections with a large packet for the rest of which there is no memory.
+// Before it refuses a message, the broker stops reading from its publisher for up to 2 s, because
+// memory may become free in that time. QoS 0 messages are then dropped, with the reason memory.
+// Publishers of QoS 1 and 2 get no answer until memory is free; see [WithRefusalCodes]. The broker
+// also closes connections that are sending a large packet if there is no memory for the rest of it.
 //
-// What clients leave behind is refused earlier, when live objects take 65 % of the limit: new
+// Data that outlives a connection is refused earlier, when live objects take 65 % of the limit: new
 // persistent sessions, their new subscriptions, and further retained and delayed messages. The
-// broker makes copies of a message, so the default of Limits.MaximumPacketSize falls to 1/32 of
-// the limit, but not below 1 MiB. If you set a larger size, one message can exceed the limit.
+// broker makes copies of a message, so the default of Limits.MaximumPacketSize falls to 1/32 of the
+// limit, but not below 1 MiB. If you set a larger size, one message can exceed the limit.
 //
-// The memory of the whole process counts, also what the program uses for itself.
+// The memory of the whole process counts, including what the application uses for itself.
 //
-// What waits in memory for all clients may take a quarter of the limit, or TotalLimits.QueuedBytes
-// if that is more. Beyond that, the clients that hold the most lose messages, and may be
-// disconnected. For a session that ends with its connection, the default of Limits.QueuedBytes
-// falls to 1/16 of the limit. docs/capacity.md has the steps.
+// The messages that are queued in memory for all clients may take a quarter of the limit, or
+// TotalLimits.QueuedBytes if that is more. Beyond that, the clients that hold the most lose
+// messages, and may be disconnected. For a session that ends with its connection, the default of
+// Limits.QueuedBytes falls to 1/16 of the limit. docs/capacity.md has the steps.
 //
-// A limit of 0 is none. The default is all the memory of the container ([ContainerMemoryLimit]) or
-// the machine. The program's own heap then matters only when that memory runs short: what clients
-// leave behind is refused from 75 % on, and garbage does not count if the Go runtime has a limit.
+// 0 means no limit. The default is all the memory of the container ([ContainerMemoryLimit]) or the
+// machine. The application's own heap then matters only when that memory runs short: data that
+// outlives a connection is refused from 75 % on, and garbage does not count if the Go runtime has a
+// limit.
 //
 // The broker does not change the memory limit of the Go runtime. Set that a little lower than
 // this one, with debug.SetMemoryLimit or GOMEMLIMIT, so that the garbage collector runs before the
@@ -311,8 +319,8 @@ func ContainerMemoryLimit() (bytes int64, file string) {
 
 // TotalLimits limit what all clients of a broker use together; package tenants limits each tenant.
 // A zero field means no limit. In a cluster each node counts its own sessions; retained messages
-// are on all nodes. The sessions of bridges, of dead letters and of subscriptions with a Name do
-// not count.
+// are on all nodes. The sessions of bridges, of dead letters and of durable subscriptions do not
+// count.
 //
 // The limits apply to new data only. Data that is restored at the start, or comes from another
 // node of the cluster, is counted but never refused. Concurrent requests may exceed a limit
@@ -326,9 +334,9 @@ type TotalLimits struct {
 	// refused with Quota exceeded (0x97).
 	Subscriptions int
 	// QueuedBytes limits the size of all messages in the queues of clients, including those in
-	// flight. At the limit, the longest queues lose messages, with the reason broker_full: they
-	// get no new ones, and give up unsent ones to make room for shorter queues. A connected
-	// client gets new messages as long as its queue has fewer than Limits.InFlight.
+	// flight. At the limit, the longest queues lose messages, with the reason broker_full: they get
+	// no new ones, and drop unsent ones to make space for shorter queues. A connected client gets
+	// new messages as long as its queue has fewer than Limits.InFlight.
 	QueuedBytes int64
 	// RetainedMessages and RetainedBytes limit the number and the size of retained messages.
 	// Further ones are refused with Quota exceeded (0x97). The broker drops them, with the
@@ -342,7 +350,7 @@ type TotalLimits struct {
 func WithTotalLimits(l TotalLimits) Option { return func(c *config) { c.totals = l } }
 
 // SetTotalLimits replaces the limits of [WithTotalLimits]. Existing sessions and messages that
-// exceed the new limits are kept. It concerns only this node; call it on each.
+// exceed the new limits are kept. It affects only this node; call it on each.
 func (b *Broker) SetTotalLimits(l TotalLimits) error {
 	if err := l.validate("SetTotalLimits"); err != nil {
 		return errs.Invalid(err)
@@ -355,18 +363,18 @@ func (l *TotalLimits) validate(option string) error {
 	var errs []error
 	for k, n := range (*limits.Total)(l).Quotas() {
 		if n < 0 {
-			errs = append(errs, fmt.Errorf("shoal: %s: the limit of %s is %d; it must not be negative, 0 means no limit", option, quota.Kind(k), n))
+			errs = append(errs, fmt.Errorf("shoal: %s: the limit of %s is %d; it must not be negative, 0 means no limit", option, limits.Resource(k), n))
 		}
 	}
 	return errors.Join(errs...)
 }
 
 func validateRefusing(name string) error {
-	if protected.Is(name) {
-		return protected.Check(name)
+	if backpressure.IsName(name) {
+		return backpressure.CheckName(name)
 	}
-	if err := validateName(name); err != nil {
-		return fmt.Errorf("%w, or %s", err, protected.Usage)
+	if err := naming.ValidateName(name); err != nil {
+		return fmt.Errorf("%w, or %s", err, backpressure.NameUsage)
 	}
 	return nil
 }
@@ -379,7 +387,7 @@ func (c *config) validateTotals() error {
 		}
 	}
 	for _, name := range c.dropping {
-		if err := validateName(name); err != nil {
+		if err := naming.ValidateName(name); err != nil {
 			errs = append(errs, fmt.Errorf("shoal: WithDropWhenFull: the name %q: %w", name, err))
 		}
 	}
@@ -417,8 +425,6 @@ func (c *config) whyNoBacklogLimit() string {
 	switch {
 	case len(c.cluster) == 0 && !isPaged(c.storage):
 		return "the broker has no store that keeps backlogs" + inMemory
-	case len(c.cluster) == 0 && c.limits.WhenFull == QueueDropOldest:
-		return "with drop-oldest, queues stay in memory" + inMemory
 	case len(c.cluster) == 0:
 	case shared:
 		return "the nodes share a store, whose size no node knows; set maxmemory in Redis instead"
@@ -429,15 +435,15 @@ func (c *config) whyNoBacklogLimit() string {
 }
 
 // WithBacklogLimit limits the size of the queued messages that are on disk and not in memory: in a
-// [PagedStorage], or in the directory of a node, which has those of the whole cluster. Messages
-// count as for Limits.QueuedBytes, once for each session. Messages that were stored once for many
-// offline clients count as one queue. The default, 0, is no limit.
+// [PagedStorage], or in the directory of a node, which holds the queues of the whole cluster.
+// Messages count as for Limits.QueuedBytes, once for each session. Messages that were stored once
+// for many offline clients count as one queue. The default, 0, is no limit.
 //
-// At the limit, a message of QoS 1 or 2 for a persistent session that is away or behind is refused
-// as by a full queue of [WithRefuseWhenFull], and no subscriber gets it.
-// Wills are not refused, and clients can still empty their queues. A node does the same, without
-// this option, when its disk is nearly full. Where no backlog is on disk, and for nodes that share
-// a store, [New] refuses the option.
+// At the limit, a QoS 1 or 2 message for a persistent session that is offline or has fallen behind
+// is refused as by a full queue of [WithRefuseWhenFull], and no subscriber gets it. Wills are not
+// refused, and clients can still empty their queues. A node does the same, without this option,
+// when its disk is nearly full. Where no backlog is on disk, and for nodes that share a store,
+// [New] refuses the option.
 func WithBacklogLimit(bytes int64) Option { return func(c *config) { c.backlogLimit = bytes } }
 
 // WithBacklogWindow sets how many messages of a backlog are read from the disk at a time. A client
@@ -472,9 +478,9 @@ type ConnectionLimits struct {
 	// network count as one address. Connections without an IP address, such as those of Unix
 	// sockets and of Broker.Dial, are not limited.
 	Address ConnectionLimit
-	// Principal limits the connections of each Principal, by its Name. Clients whose Principal
-	// has no Name are not limited. Open counts ClientIDs, so a client that reconnects while its
-	// old connection is still open needs no further place.
+	// Principal limits the connections of each Principal, by its Name. Clients whose Principal has
+	// no Name are not limited. Open counts ClientIDs, so a client that reconnects while its old
+	// connection is still open is not counted twice.
 	Principal ConnectionLimit
 }
 
@@ -491,7 +497,7 @@ func WithConnectionLimits(l ConnectionLimits) Option { return func(c *config) { 
 // SetConnectionLimits replaces the limits of [WithConnectionLimits]. Open connections that exceed
 // the new limits stay open. If there was no limit for addresses or for principals before,
 // connections that are already open do not count for the new one. Listeners may also name those
-// that were added while the broker runs. It concerns only this node; call it on each.
+// that were added while the broker runs. It affects only this node; call it on each.
 func (b *Broker) SetConnectionLimits(l ConnectionLimits) error {
 	listeners := append(partsOf(b).cfg.listenerNames(), partsOf(b).engine.Listeners().Names()...)
 	if err := l.validate(listeners); err != nil {
@@ -543,9 +549,9 @@ type RateLimit struct {
 	MessagesPerSecond float64
 	MessagesBurst     int // messages at once; default: as many as in one second
 	BytesPerSecond    float64
-	// BytesBurst is the number of bytes at once. Default: as many as in one second. A packet
-	// that is larger than the burst is accepted after a pause that is long enough for the whole
-	// burst.
+	// BytesBurst is the number of bytes allowed in a burst. Default: as many as in one second. A
+	// packet that is larger than the burst is accepted after a pause that is long enough for the
+	// whole burst.
 	BytesBurst int
 	Action     RateAction
 }
@@ -572,7 +578,7 @@ func WithRateLimits(l RateLimits) Option { return func(c *config) { c.rateLimits
 
 // SetRateLimits replaces the limits of [WithRateLimits]. Connected clients are subject to the new
 // limits from their next message on. It does not change rates that an [Authenticator] has set for a
-// client. It concerns only this node; call it on each.
+// client. It affects only this node; call it on each.
 func (b *Broker) SetRateLimits(l RateLimits) error {
 	if err := l.validate(partsOf(b).cfg.listenerNames()); err != nil {
 		return errs.Invalid(err)

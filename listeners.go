@@ -13,7 +13,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/ipnet"
 	"github.com/shoalmq/shoal/internal/broker/engine"
-	"github.com/shoalmq/shoal/internal/broker/listeners"
+	"github.com/shoalmq/shoal/internal/broker/lifecycle"
 	"github.com/shoalmq/shoal/internal/transport/listen"
 )
 
@@ -33,7 +33,7 @@ func WithListen(urls ...string) Option {
 	return func(c *config) { c.listen = append(c.listen, urls...) }
 }
 
-// WithListener adds a listener that the program has made. Its connections must carry MQTT and
+// WithListener adds a listener that the application has made. Its connections must carry MQTT and
 // nothing else, and must support deadlines. The broker closes the listener.
 //
 //   - With TLS, [Credentials] contains the TLS state if the connection is a *tls.Conn, or has a
@@ -51,10 +51,10 @@ func WithListener(l net.Listener) Option {
 	return func(c *config) { c.listeners = append(c.listeners, l) }
 }
 
-// WithTLSConfig sets the TLS configuration of tls and wss listeners. Set its ClientAuth to
-// request client certificates. An HTTP server of the program may use the same configuration:
-// the broker sets the protocols that it offers through ALPN itself, "mqtt" on tls listeners and
-// "http/1.1" on wss listeners.
+// WithTLSConfig sets the TLS configuration of tls and wss listeners. Set its ClientAuth to request
+// client certificates. An HTTP server of the application may use the same configuration: the broker
+// sets the protocols that it offers through ALPN itself, "mqtt" on tls listeners and "http/1.1" on
+// wss listeners.
 func WithTLSConfig(t *tls.Config) Option { return func(c *config) { c.tls = t } }
 
 // WithListenTLS is [WithListen] for tls and wss listeners with a TLS configuration of their
@@ -73,7 +73,7 @@ func WithListenTLS(t *tls.Config, urls ...string) Option {
 
 // Listen adds a listener while the broker runs. url has the same format as in [WithListen], and is
 // the name of the listener in [Credentials] and [ClientInfo]. Listen returns the address of the
-// listener. It concerns only this node.
+// listener. It affects only this node.
 func (b *Broker) Listen(ctx context.Context, url string) (net.Addr, error) {
 	if err := b.refuseOnWitness(); err != nil {
 		return nil, err
@@ -85,9 +85,9 @@ func (b *Broker) Listen(ctx context.Context, url string) (net.Addr, error) {
 	return partsOf(b).engine.Listeners().Listen(ctx, e)
 }
 
-// ServeListener accepts connections from a listener that the program has created, like
+// ServeListener accepts connections from a listener that the application has created, like
 // [WithListener], but while the broker runs. It returns at once. The broker closes l, even if
-// ServeListener returns an error. It concerns only this node.
+// ServeListener returns an error. It affects only this node.
 func (b *Broker) ServeListener(l net.Listener) error {
 	if l == nil {
 		return errs.Invalidf("shoal: ServeListener: the listener is nil")
@@ -99,7 +99,7 @@ func (b *Broker) ServeListener(l net.Listener) error {
 }
 
 // CloseListener closes the listener with the given address, which must be one of [Broker.Addrs].
-// Connections that it has accepted stay open. It concerns only this node.
+// Connections that it has accepted stay open. It affects only this node.
 //
 //go:noinline
 func (b *Broker) CloseListener(addr net.Addr) error {
@@ -109,9 +109,9 @@ func (b *Broker) CloseListener(addr net.Addr) error {
 	return partsOf(b).engine.Listeners().Remove(addr)
 }
 
-// ServeConn serves an MQTT connection that the program has accepted. It returns at once. The broker
-// closes the connection, even if ServeConn returns an error. In limits and durabilities, the
-// listener has the name "served-conn". It concerns only this node.
+// ServeConn serves an MQTT connection that the application has accepted. It returns at once. The
+// broker closes the connection, even if ServeConn returns an error. In limits and durabilities, the
+// listener has the name "served-conn". It affects only this node.
 //
 //go:noinline
 func (b *Broker) ServeConn(nc net.Conn) error {
@@ -122,7 +122,7 @@ func (b *Broker) ServeConn(nc net.Conn) error {
 }
 
 // Addrs returns the addresses of the listeners: those of [WithListen] first, then those of
-// [WithListener], then those that were added while the broker runs. It concerns only this node.
+// [WithListener], then those that were added while the broker runs. It affects only this node.
 //
 //go:noinline
 func (b *Broker) Addrs() []net.Addr {
@@ -133,10 +133,10 @@ func (b *Broker) Addrs() []net.Addr {
 const webSocketHandler = "websocket-handler"
 
 // WithWebSocketOrigins lists the web pages that may connect by WebSocket, by the Origin header that
-// browsers send. Pages from the same host are always allowed, as are clients that are no web
-// pages. Each pattern is one of path.Match, for the host of the page
-// ("*.example.org") or for its scheme and host ("https://app.example.org"). If the page has
-// another port than 80 or 443, the pattern needs it as well ("*.example.org:8443").
+// browsers send. Pages from the same host are always allowed, as are clients that are not browsers.
+// Each pattern has the syntax of path.Match, for the host of the page ("*.example.org") or for its
+// scheme and host ("https://app.example.org"). If the page has another port than 80 or 443, the
+// pattern needs it as well ("*.example.org:8443").
 //
 // The pattern "null" admits a local HTML file, and "file://" one in a web view. Any site can send
 // the origin null from a sandboxed frame, so list it only if clients must log in, or for a test.
@@ -163,8 +163,8 @@ func WithTrustedProxies(addresses ...string) Option {
 }
 
 // WebSocketHandler returns a handler that accepts MQTT over WebSocket connections on an HTTP server
-// of the program, under any path. The program may call it before Start. While the broker does not
-// run, the handler responds with status 503. It concerns only this node.
+// of the application, under any path. The application may call it before Start. While the broker
+// does not run, the handler responds with status 503. It affects only this node.
 //
 //   - A web page of another origin gets status 403 unless [WithWebSocketOrigins] lists it, because
 //     the browser would add the cookies of your service. A proxy must pass on the header Host, or
@@ -214,13 +214,13 @@ func (c *config) tlsFor(url string) *tls.Config {
 }
 
 // endpoint parses the URL of a listener.
-func (c *config) endpoint(url string) (listeners.Endpoint, error) {
+func (c *config) endpoint(url string) (lifecycle.Endpoint, error) {
 	e, err := listen.Parse(url)
 	if err == nil && e.TLS && c.tlsFor(url) == nil {
 		err = errors.New("it needs WithTLSConfig")
 	}
 	e.Options = c.webSocketOptions()
-	return listeners.Endpoint{Endpoint: e, TLSConfig: c.tlsFor(url)}, err
+	return lifecycle.Endpoint{Endpoint: e, TLSConfig: c.tlsFor(url)}, err
 }
 
 // listenerNames returns the names of the listeners in Credentials, ClientInfo and limits.
@@ -244,22 +244,22 @@ func knownListener(option, name string, listeners []string) error {
 
 // WithTransportKeepAlive lets TCP and QUIC close the connection of a client that does not answer
 // their probes, whatever its Keep Alive is. With the defaults of Go and of package listen/quic,
-// that takes 150 s and 60 s. By default they do so only if the Keep Alive is 0, so that a device
-// can sleep for as long as it has announced.
+// that takes 150 s and 60 s. Without this option, they close it only if the Keep Alive is 0, so
+// that a device can sleep for as long as it has announced.
 func WithTransportKeepAlive() Option {
 	return func(c *config) { c.compat.TransportKeepAlive = true }
 }
 
-// WithFileReserve sets how many of the file descriptors that the process may open are kept from
-// clients, so that stores and the links to other nodes always get one. Clients for which no other
-// descriptor is free are refused with Server busy (0x89). Everything that the process has open
-// counts, also the clients of other brokers.
+// WithFileReserve sets how many of the file descriptors that the process may open are reserved for
+// the broker itself, so that stores and the links to other nodes always get one. Clients for which
+// no other descriptor is free are refused with Server busy (0x89). Everything that the process has
+// open counts, also the clients of other brokers.
 //
 // The default, or 0, is 64 plus an eighth of the limit, and at most 4,096: 192 of 1,024. No reserve
 // is more than half of the limit. A negative number turns it off. Windows has no such limit.
 func WithFileReserve(n int) Option { return func(c *config) { c.fileReserve = n } }
 
-// Dial connects to the broker without using the network. The program speaks MQTT over the
+// Dial connects to the broker without using the network. The application speaks MQTT over the
 // connection, like any client. The name of the connection's listener is "inprocess". The client is
 // connected to this node.
 //

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"crypto/rand"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"math"
@@ -12,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/inproc"
 	"github.com/shoalmq/shoal/internal/state/session"
@@ -20,8 +20,8 @@ import (
 
 // Message is an application message.
 //
-// A Message that the broker passes to the program may be kept, but its slices must not be
-// changed.
+// A Message that the broker passes to the application may be kept, but its slices must
+// not be changed.
 type Message struct {
 	TopicName string
 	Payload   []byte
@@ -32,26 +32,35 @@ type Message struct {
 	// User Properties. In messages from a Subscription it also has the Subscription
 	// Identifiers. Other properties are ignored.
 	Properties packets.Properties
-	// Publisher is the ClientID of the client that published the message, or "" for the program
+	// Publisher is the ClientID of the client that published the message, or "" for the application
 	// itself. Publish ignores it.
 	Publisher string
-	// Durability says what Publish waits for. The default is that of WithDurability. It is not
-	// set in messages that the broker passes to the program.
+	// User is the name of the [Principal] that this broker authenticated for the publisher. Unlike
+	// the ClientID, a client cannot choose it. It is "" for anonymous clients, for the application
+	// and bridges, and for messages that a release before 0.11 has stored. Publish ignores it, and
+	// so does the broker if a hook changes it.
+	User string
+	// Durability says what Publish waits for. The default is that of WithDurability. It is not set
+	// in messages that the broker passes to the application.
 	Durability Durability
 
 	delivery any // see deliveryOf
 }
 
-// deliveryOf returns nil unless the program acknowledges the message. See partsOf.
+// deliveryOf returns nil unless the application acknowledges the message. See partsOf.
 func deliveryOf(m *Message) *inproc.Delivery {
 	d, _ := m.delivery.(*inproc.Delivery)
 	return d
 }
 
-// ID returns a key with which a receiver can recognise a repetition. It is the same whenever the
-// session delivers the message, also after a restart and on another node. A message of QoS 1 that
-// its publisher sends again gets a new ID. The IDs of messages that follow each other usually
-// differ only in their last bytes.
+// ID identifies the message, so that a receiver can recognise a duplicate. It is the same whenever
+// the session delivers the message, even after a restart and on another node.
+//
+// If a publisher sends a QoS 1 message again, the copy gets a new ID, unless the publisher has
+// named the message with the User Property "shoal-key". The ID is then a cryptographic hash of that
+// key, the ClientID, the user, the topic, the payload and the stated time; see [Message.Created].
+// So any key will do that the publisher does not use twice for equal messages, such as a counter.
+// The MQTT and Kafka bridges set the key by themselves.
 //
 // ID is zero unless the message comes from [WithSubscription], a stream, the subscription of a
 // bridge, or one with AcknowledgeByHand.
@@ -59,15 +68,14 @@ func deliveryOf(m *Message) *inproc.Delivery {
 //go:noinline
 func (m *Message) ID() (id [16]byte) {
 	if d := deliveryOf(m); d != nil {
-		binary.BigEndian.PutUint64(id[:8], d.ID.Origin)
-		binary.BigEndian.PutUint64(id[8:], d.ID.Number)
+		return d.ID.Bytes()
 	}
 	return id
 }
 
-// Time returns when the message has arrived at the broker, in steps of about 4 ms; in a cluster by
-// the common time of the nodes. It stays the same through restarts, moves, failovers and backups,
-// unless a release before 0.5 has stored the message. It is zero where [Message.ID] is.
+// Time returns when the message arrived at the broker, in steps of about 4 ms; in a cluster by the
+// common time of the nodes. It stays the same through restarts, moves, failovers and backups,
+// unless a release before 0.5 has stored the message. It is zero whenever [Message.ID] is zero.
 //
 // If the clock is set, the times of new messages follow it within a second. An earlier message
 // keeps its time, so its age is then wrong by the change.
@@ -78,15 +86,29 @@ func (m *Message) Time() time.Time {
 	return time.Unix(0, deliveryOf(m).Arrived)
 }
 
+// Created returns when the message was created, if its publisher or a bridge has stated that in the
+// User Property "shoal-time". Otherwise it returns [Message.Time]. The property has either Unix
+// milliseconds or a time as in RFC 3339. Any other value is ignored, and so is a time before 1973.
+//
+// The broker cannot check a stated time, and does not use it. Messages expire by their arrival.
+//
+//go:noinline
+func (m *Message) Created() time.Time {
+	if at, isStated := session.StatedTime(m.Properties.UserProperties); isStated {
+		return at
+	}
+	return m.Time()
+}
+
 // Forwarded reports whether another bridge has sent the message with [BridgeHost.Forward], so that
 // its topic need not match a filter.
 //
 //go:noinline
 func (m *Message) Forwarded() bool { return deliveryOf(m) != nil && deliveryOf(m).Forwarded }
 
-// Acknowledge tells the session that the program has handled a message, so that it is not
-// delivered again. It is for subscriptions with AcknowledgeByHand. For messages of QoS 0, and
-// for messages that were acknowledged before, it does nothing.
+// Acknowledge tells the session that the application has handled a message, so that it is not
+// delivered again. It is for subscriptions with AcknowledgeByHand. For QoS 0 messages, and for
+// messages that were acknowledged before, it does nothing.
 //
 // Messages may be acknowledged in any order and on any goroutine. If the subscription has ended
 // before, Acknowledge has no effect, and the next subscription with the same Name gets the
@@ -97,7 +119,15 @@ func (m *Message) Acknowledge() {
 	}
 }
 
-// Refuse acknowledges a message that the program cannot handle. The message is not delivered
+// Queued reports whether the message stays in its queue until [Message.Acknowledge]. That is so for
+// QoS 1 and 2 if the application acknowledges by hand. For a bridge it is also so for the QoS 0
+// messages that its queue keeps, which it should therefore not drop while the other system is down;
+// see [WithQueuedQoS0].
+//
+//go:noinline
+func (m *Message) Queued() bool { return deliveryOf(m) != nil && deliveryOf(m).IsQueued() }
+
+// Refuse acknowledges a message that the application cannot handle. The message is not delivered
 // again, and counts as dropped with the reason refused. A bridge can keep such a message with
 // [BridgeHost.SetAside] instead, and the function of [WithSubscription] with [SetAside].
 func (m *Message) Refuse() {
@@ -143,7 +173,7 @@ const (
 	// or the queues in memory exceed their part of WithMemoryLimit.
 	DropBrokerFull DropReason = "broker_full"
 	// DropBacklogFull: the limit of WithBacklogLimit is reached, or the disk of a node is nearly
-	// full, or a bridge has no room for more; see WithRefuseWhenFull. The publisher is told.
+	// full, or a bridge has no space for more; see WithRefuseWhenFull. The publisher is told.
 	DropBacklogFull DropReason = "backlog_full"
 	// DropMemory: the process uses too much memory; see WithMemoryLimit.
 	DropMemory DropReason = "memory"
@@ -156,19 +186,21 @@ const (
 	DropOffline DropReason = "offline"
 	// DropCleared: the queue was emptied by Broker.ClearQueue, or a dead letter was discarded.
 	DropCleared DropReason = "cleared"
+	// DropReplaced: a later message of the topic has taken its place in a bridge's queue; see
+	// BridgeSubscription.LatestOnly.
+	DropReplaced DropReason = "replaced"
 	// DropDeadLettersFull: the message was the oldest dead letter of a bridge, and the limit of
 	// WithDeadLetterLimits is reached.
 	DropDeadLettersFull DropReason = "dead_letters_full"
 )
 
-// Publish publishes a message from the program. With QoS 1 and 2 it returns when all matching
-// sessions have the message, which is when a client would get its acknowledgement. With QoS 0
-// it returns when the message has been sent on its way. The broker does not keep the slices of
-// m.
+// Publish publishes a message from the application. With QoS 1 and 2 it returns when all matching
+// sessions have the message, which is when a client would get its acknowledgement. With QoS 0 it
+// returns when the message has been sent on its way. The broker does not keep the slices of m.
 //
-// The Authenticator, the Authorizer and publish interceptors are not called. If too many
-// messages wait for the storage or for another node, Publish blocks until there is room or ctx
-// ends. Errors have a reason code; see [ReasonCodeOf].
+// The Authenticator, the Authorizer and publish interceptors are not called. If too many messages
+// wait for the storage or for another node, Publish blocks until there is space or ctx ends. Errors
+// have a reason code; see [ReasonCodeOf].
 //
 // If this node is not serving, Publish waits for up to 5 seconds, because the cluster may be
 // electing a leader. Then it returns [ErrNotServing], with the reason code Server unavailable
@@ -179,25 +211,30 @@ func (b *Broker) Publish(ctx context.Context, m Message) error {
 	if err := b.checkPrefixOrder(m.TopicName); err != nil {
 		return err
 	}
-	return publicError(partsOf(b).engine.Publish(ctx, m.toEngine()))
+	return publicError(partsOf(b).engine.Publish(ctx, m.toPublish()))
 }
 
 // PublishBatch is [Broker.Publish] for many messages, and returns the result of each at its index.
-// It routes them in their order, and does not wait for one before it begins the next. So they share
-// commits, as those of a client do, and cost a small part of a loop of Publish.
+// It routes them in their order, and does not wait for one before it starts the next. The messages
+// therefore share commits, as those of a client do, which gives much higher throughput than calling
+// Publish in a loop.
 //
-// A message waits up to a second for room in a full queue. If it is then refused before it is
+// A message waits up to a second for space in a full queue. If it is then refused before it is
 // routed, so are the later messages of its topic, which you can publish again in their order. Other
-// errors stop no later message, and nor does a refusal that comes from the store or from another
-// node afterwards. If ctx ends, all messages without a result get its error, and subscribers may
-// have some of them.
+// errors do not stop later messages, and neither does a refusal that comes from the store or from
+// another node afterwards. If ctx ends, all messages without a result get its error, and
+// subscribers may have some of them.
 func (b *Broker) PublishBatch(ctx context.Context, messages []Message) []error {
 	results := make([]error, len(messages))
 	valid := make([]engine.Message, 0, len(messages))
+	isForUsers := access.IsForUsers(ctx)
 	for i := range messages {
-		results[i] = b.checkPrefixOrder(messages[i].TopicName)
-		if results[i] == nil {
-			valid = append(valid, messages[i].toEngine())
+		m := messages[i].toPublish()
+		if isForUsers {
+			m.OnBehalfOf, m.User = m.Publisher, messages[i].User
+		}
+		if results[i] = b.checkPrefixOrder(m.TopicName); results[i] == nil {
+			valid = append(valid, m)
 		}
 	}
 	published := partsOf(b).engine.PublishBatch(ctx, valid)
@@ -212,18 +249,18 @@ func (b *Broker) PublishBatch(ctx context.Context, messages []Message) []error {
 
 // Send gives a message to one client, on whichever node that is, and to no subscriber. The client
 // needs no subscription, but the [Authorizer] must allow it to subscribe to the topic. The topic
-// begins with the client's [TenantPrefix] and mount point, if it has any. QoS may be 0 or 1.
+// starts with the client's [TenantPrefix] and mount point, if it has any. QoS may be 0 or 1.
 //
-// Send goes at the client's pace: it waits, until ctx ends, while the client is a few hundred
-// messages behind. With QoS 1 it returns when the session has the message, as safely as a published
-// one. The client may get it twice if a node fails meanwhile.
+// Send applies backpressure: it waits, until ctx ends, while the client is a few hundred messages
+// behind. With QoS 1 it returns when the session has the message, as safely as a published one. The
+// client may get it twice if a node fails meanwhile.
 //
-// The error is [ErrNoSession] for an unknown client. For one that is away, it is [ErrNotConnected]
-// with QoS 0, and an [*Error] with Quota exceeded (0x97) if its queue is half full. The rights of
-// such a client are checked when it returns.
+// The error is [ErrNoSession] for an unknown client. For an offline client, it is [ErrNotConnected]
+// with QoS 0, and an [*Error] with Quota exceeded (0x97) if its queue is half full. The permissions
+// of such a client are checked when it returns.
 //
-// The error is [ErrInvalidArgument] if the topic is not one of the client, and for one of the
-// broker's own sessions.
+// The error is [ErrInvalidArgument] if the topic is outside the client's tenant or mount point, or
+// if the ClientID belongs to a system session.
 //
 // The broker reads no acknowledgement from a client while a hook runs for it. So a hook that sends
 // many messages to its own client must do so on another goroutine, or Send waits until ctx ends.
@@ -248,18 +285,19 @@ func (b *Broker) Retained(filter string) ([]Message, error) {
 // to the Response Topic of the request, with the same Correlation Data. For devices with MQTT 3,
 // see [Broker.RequestMatching].
 //
-// Request generates both of them if m does not have them, which lets all requests share one
-// subscription. The generated topic is one level below "response/", where responders must be
-// allowed to publish. A device with a mount point responds below that, as in "acme/response/…".
-// A bridge to the responder's broker needs a rule without a prefix that brings "response/+" in.
+// Request generates the Response Topic and the Correlation Data if m does not have them, which lets
+// all requests share one subscription. The generated topic is one level below "response/", where
+// responders must be allowed to publish. A device with a mount point responds below that, as in
+// "acme/response/…". A bridge to the responder's broker needs a rule without a prefix that brings
+// "response/+" in.
 //
 // If no subscription on any node matches m, and m is not retained, Request returns at once. The
 // error is then an [*Error] with the reason code [packets.NoMatchingSubscribers].
 //
 // Use a ctx with a deadline: there is no other error if nobody responds. The deadline, rounded up
-// to a second, is also the Message Expiry Interval, unless m has one. So a device that is away does
-// not get the request after that. But MQTT repeats a message of QoS 1 or 2 that was sent already,
-// also to a connection that was dead [MQTT-4.4.0-1]; QoS 0 excludes that.
+// to a second, is also the Message Expiry Interval, unless m has one. So a device that is offline
+// does not get the request after that. But MQTT repeats a QoS 1 or 2 message that was sent already,
+// also to a connection that was dead [MQTT-4.4.0-1]; use QoS 0 to rule that out.
 //
 // The broker reads nothing from a client while a hook runs for it. So a hook must make a request to
 // its own client on another goroutine.
@@ -320,10 +358,15 @@ func newResponseTopic() string { return session.ResponsePrefix + rand.Text() }
 
 // RequestMatching is [Broker.Request] for a device that puts an ID into the topic or the payload of
 // its reply, as those with MQTT 3 do. It publishes m, and returns the first message that matches
-// the filter and for which isReply returns true. Each goes to the oldest request that takes it.
+// the filter and for which isReply returns true.
+//
+// A message goes to one request only. It is offered first to the requests whose topic names the
+// same device, which means that it shares a level that other requests lack, and then to all, the
+// oldest first. A large number of open requests is therefore cheap if both topics name the device,
+// or if the replies come in order.
 //
 // Use the same filter for all requests, such as "devices/+/reply". They then share a subscription,
-// which stays for a minute after the last one. A new filter costs a round through the cluster.
+// which stays for a minute after the last one. A new filter costs a round trip through the cluster.
 //
 // isReply is called on another goroutine, for each such message while the request waits. It must
 // not block, and should compare the topic before it parses the payload.
@@ -335,8 +378,9 @@ func (b *Broker) RequestMatching(ctx context.Context, m Message, filter string,
 			"not shared", ErrInvalidArgument)
 	}
 	matches := func(r *engine.Message) bool { return isReply(publicMessage(r)) }
-	expected := &inproc.Expected{Filters: []string{filter}, Again: true, Matches: matches}
-	return b.request(ctx, m, expected)
+	return b.request(ctx, m, &inproc.Expected{
+		Filters: []string{filter}, Again: true, Matches: matches, Topic: m.TopicName,
+	})
 }
 
 // request publishes m and waits for its reply; see inproc.Replies.Await.

@@ -9,13 +9,14 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
-	"github.com/shoalmq/shoal/internal/broker/admission"
+	"github.com/shoalmq/shoal/internal/broker/bans"
 	"github.com/shoalmq/shoal/internal/operate/backup"
 	"github.com/shoalmq/shoal/internal/operate/inspect"
+	"github.com/shoalmq/shoal/internal/operate/reshape"
 	"github.com/shoalmq/shoal/packets"
 )
 
-// Health sums up a [ClusterStatus].
+// Health summarises a [ClusterStatus].
 type Health string
 
 // The values of Health.
@@ -83,7 +84,7 @@ type NodeStatus struct {
 	Answered  bool
 	Version   string // see Version
 	StartedAt time.Time
-	// Time is the node's clock when it read Metrics. Use it to calculate rates. The counters begin
+	// Time is the node's clock when it read Metrics. Use it to calculate rates. The counters start
 	// again at 0 when StartedAt changes.
 	Time      time.Time
 	RoundTrip time.Duration // of the request; 0 for the node that was asked
@@ -105,7 +106,7 @@ type NodeStatus struct {
 }
 
 // ClusterStatus asks all nodes for their state and their [Metrics]. Nodes that do not answer are
-// part of the result, and no error. It also works while this node does not serve.
+// part of the result, not an error. It also works while this node is not serving.
 func (b *Broker) ClusterStatus(ctx context.Context) (ClusterStatus, error) {
 	return publicResult[ClusterStatus](partsOf(b).inspector.Status(ctx))
 }
@@ -125,8 +126,8 @@ type DisconnectOptions struct {
 // stays, and the client may connect again; [Broker.Ban] prevents that.
 //
 // The errors of this and the other actions on a client are [ErrNoSession], [ErrNotServing],
-// [ErrInvalidArgument] and [*UnansweredError]; that of Disconnect also [ErrNotConnected]. If the
-// session is moving or failing over, they wait for up to 15 seconds. They refuse the broker's own
+// [ErrInvalidArgument] and [*UnansweredError]. Disconnect can also return [ErrNotConnected]. If the
+// session is moving or failing over, the actions wait for up to 15 seconds. They refuse the system
 // sessions with ErrInvalidArgument; see [Broker.DeleteConsumer].
 func (b *Broker) Disconnect(ctx context.Context, clientID string, o DisconnectOptions) error {
 	inspector := partsOf(b).inspector
@@ -184,16 +185,16 @@ func (b *Broker) DeleteRetained(ctx context.Context, filter string) (deleted int
 
 // DrainNode is [Broker.Drain] on a node of the cluster, which may be this one, and waits for it.
 // The node accepts no connections until [Broker.UndrainNode] or a restart. "" names a broker
-// without a cluster. Unlike Drain, it leaves the listeners that the program has made open, since it
-// could not open them again, and closes each connection that they accept. It also works while this
-// node does not serve.
+// without a cluster. Unlike Drain, it leaves the listeners that the application has made open,
+// since it could not open them again, and closes each connection that they accept. It also works
+// while this node is not serving.
 func (b *Broker) DrainNode(ctx context.Context, node string, o DrainOptions) error {
 	return inspectError(partsOf(b).inspector.Drain(ctx, node, o.Rate))
 }
 
 // UndrainNode makes a drained node accept connections again, and ends a drain that is under way.
 // The clients that have left stay where they are; [Broker.Rebalance] brings some back. It does
-// nothing if the node is not drained. It also works while this node does not serve.
+// nothing if the node is not drained. It also works while this node is not serving.
 //
 // If a listener cannot be opened again, the node stays drained, and the [*Error] says why.
 func (b *Broker) UndrainNode(ctx context.Context, node string) error {
@@ -205,14 +206,15 @@ func (b *Broker) UndrainNode(ctx context.Context, node string) error {
 // leader, and until the node is evicted. If the node starts again, it joins like a new one.
 //
 // The errors are [ErrUnknownNode], [ErrNodeRunning], and errors.ErrUnsupported if the [Cluster] is
-// no [NodeRemover].
+// not a [NodeRemover].
 func (b *Broker) RemoveNode(ctx context.Context, node string) error {
 	return inspectError(partsOf(b).inspector.RemoveNode(ctx, node))
 }
 
 // RebalanceOptions are the options of [Broker.Rebalance]. The zero value has the defaults.
 type RebalanceOptions struct {
-	// Rate is the most connections that are closed per second, in the whole cluster. Default 100.
+	// Rate is the maximum number of connections that are closed per second, in the whole cluster.
+	// Default 100.
 	Rate int
 	// DryRun only returns the plan.
 	DryRun bool
@@ -231,8 +233,8 @@ type RebalanceStatus struct {
 	StartedAt time.Time // zero for a plan, and if there has been no rebalance
 	EndedAt   time.Time
 	Rate      int
-	// Disconnected counts the connections that were closed. Remaining is how many more must be if
-	// each client goes where it is sent.
+	// Disconnected counts the connections that were closed. Remaining is how many more must be
+	// closed if each client goes where it is sent.
 	Disconnected int
 	Remaining    int
 	Nodes        []RebalanceNode // those that take part, sorted by name
@@ -247,17 +249,17 @@ type RebalanceNode struct {
 	Disconnected int // by the rebalance
 }
 
-// Rebalance begins to even out the numbers of clients on the nodes that serve, and returns at once.
+// Rebalance starts to even out the numbers of clients on the nodes that serve, and returns at once.
 // Nodes with too many close connections, first those of persistent sessions. MQTT 5 clients get Use
 // another server (0x9C), with the Server Reference of a node that has too few. As after
 // [Broker.Disconnect], wills are published, and sessions follow their clients.
 //
-// No client is disconnected twice. Bridges, also those of other brokers that say that they are one,
-// and clients in the process or on a Unix socket are never disconnected. The rebalance ends when
-// the nodes are even, when the clients come back to the nodes that they have left, when none is
-// left to try, or when a node begins or ceases to serve. Drained nodes take no part, and a node at
-// a limit gets no clients. If clients reconnect to the nodes in turn or by chance, it takes several
-// rounds, which may disconnect most clients.
+// No client is disconnected twice. Bridges, including other brokers that identify themselves as
+// bridges, and clients in the process or on a Unix socket are never disconnected. The rebalance
+// ends when the nodes are even, when the clients come back to the nodes that they have left, when
+// none is left to try, or when a node starts or stops serving. Drained nodes take no part, and a
+// node at a limit gets no clients. If clients reconnect to the nodes in turn or at random, it takes
+// several rounds, which may disconnect most clients.
 //
 // The error is an [*Error] if a rebalance is running, an [*UnansweredError] if a node does not
 // answer, and errors.ErrUnsupported without a cluster.
@@ -269,14 +271,14 @@ func (b *Broker) Rebalance(ctx context.Context, o RebalanceOptions) (RebalanceSt
 }
 
 // RebalanceStatus describes the rebalance that is running, or else the last one, whichever node
-// leads it. It also works while this node does not serve.
+// leads it. It also works while this node is not serving.
 func (b *Broker) RebalanceStatus(ctx context.Context) (RebalanceStatus, error) {
 	return publicResult[RebalanceStatus](partsOf(b).inspector.RebalanceStatus(ctx, false))
 }
 
 // StopRebalance ends the rebalance that is running, if there is one, and describes it. Clients stay
 // where they are. After an [*UnansweredError], that node may still lead one. It also works while
-// this node does not serve.
+// this node is not serving.
 func (b *Broker) StopRebalance(ctx context.Context) (RebalanceStatus, error) {
 	return publicResult[RebalanceStatus](partsOf(b).inspector.RebalanceStatus(ctx, true))
 }
@@ -308,14 +310,14 @@ type Ban struct {
 // if sessions do. There can be at most 100,000 bans; further ones fail with Quota exceeded
 // (0x97).
 func (b *Broker) Ban(ctx context.Context, ban Ban) error {
-	_, err := partsOf(b).engine.Bans().Change(ctx, admission.Ban(ban), false)
+	_, err := partsOf(b).engine.Bans().Change(ctx, bans.Ban(ban), false)
 	return publicError(err)
 }
 
 // Unban removes the ban of the same clients, and reports whether there was one. It ignores Until
 // and Reason. Like Ban, it acts on the whole cluster.
 func (b *Broker) Unban(ctx context.Context, ban Ban) (found bool, err error) {
-	found, err = partsOf(b).engine.Bans().Change(ctx, admission.Ban(ban), true)
+	found, err = partsOf(b).engine.Bans().Change(ctx, bans.Ban(ban), true)
 	return found, publicError(err)
 }
 
@@ -332,7 +334,7 @@ func (b *Broker) Bans() []Ban {
 
 // The errors of [Broker.Restore] and [CheckBackup]. They are wrapped.
 var (
-	// ErrInvalidBackup means that the data is no backup, or is cut off, damaged or of a later
+	// ErrInvalidBackup means that the data is not a backup, or is truncated, damaged or of a later
 	// version. The text says which.
 	ErrInvalidBackup = backup.ErrInvalid
 	// ErrNotEmpty means that the broker has persistent sessions, retained messages or bans.
@@ -352,10 +354,10 @@ type BackupOptions struct {
 	// built-in users and "shoal.rules" for the stored rules. The broker may then have any data and
 	// clients. A list that is empty and not nil is an error.
 	Tables []string
-	// Replace makes Restore delete what the backup does not have: the other records of the tables,
-	// and, unless Tables is set, first all persistent sessions, retained messages and bans. The
-	// sessions of bridges and named subscriptions stay. The clients of the other sessions, and
-	// those of the backup, are disconnected.
+	// Replace makes Restore delete the records of the tables that are not in the backup. Unless
+	// Tables is set, Restore also starts by deleting all persistent sessions, retained messages and
+	// bans. The sessions of bridges and durable subscriptions stay. The clients of the other
+	// sessions, and those of the backup, are disconnected.
 	Replace bool
 	// KeepSessions lets Restore add the backup to a broker that is not empty. The sessions and
 	// retained messages that it has stay, and those of the backup for the same ClientIDs and topics
@@ -398,15 +400,15 @@ func (o BackupOptions) progress() func(backup.Summary) {
 // Backup writes the persistent sessions, wills, retained messages, bans and tables to w, in a
 // cluster those of all nodes. Clients are served meanwhile, however slow w is.
 //
-// The backup has every message that was acknowledged before the call, unless its recipient has got
-// it by the time that its session is copied. Later changes may be included or not; docs/backup.md
-// has the details. If Backup cannot ensure this, for example because a node fails meanwhile, it
-// returns an error, and what it has written is no valid backup.
+// The backup has every message that was acknowledged before the call, unless its recipient has
+// received it by the time that its session is copied. Later changes may be included or not;
+// docs/backup.md has the details. If Backup cannot ensure this, for example because a node fails
+// meanwhile, it returns an error, and what it has written is not a valid backup.
 //
 // It also fails if a node is silent for 30 s, if shared groups redeliver more than 256 MiB on one
 // node meanwhile, or if a session moves while messages wait behind its retained messages. At most
 // four backups run at a time. A payload of 256 bytes or more is written once, unless more than
-// 262,144 others lie between its uses.
+// 262,144 others lie between its occurrences.
 func (b *Broker) Backup(ctx context.Context, w io.Writer, o BackupOptions) (BackupSummary, error) {
 	if w == nil {
 		return BackupSummary{}, errs.Invalidf("shoal: Backup: the writer is nil")
@@ -459,15 +461,16 @@ type Metrics struct {
 	ConnectionsOpen     int
 	ConnectionsMaximum  int    // highest value of ConnectionsOpen
 	ClientsAccepted     uint64 // connections whose CONNECT was accepted
-	// ConnectionsFailed counts connections that have ended by a fault. Its keys are tls_handshake,
-	// websocket_upgrade, connect_timeout, protocol_error, keep_alive, write_timeout and taken_over.
+	// ConnectionsFailed counts connections that have ended with an error. Its keys are
+	// tls_handshake, websocket_upgrade, connect_timeout, protocol_error, keep_alive, write_timeout
+	// and taken_over.
 	ConnectionsFailed map[string]uint64
 
-	// Sessions. The first three numbers leave out the broker's own sessions.
+	// Sessions. The first three numbers leave out the system sessions.
 	Sessions             int
 	SessionsOffline      int    // sessions of disconnected clients
 	SessionsExpired      uint64 // sessions that ended because their client did not return in time
-	SessionSubscriptions int    // subscriptions of all sessions
+	SessionSubscriptions int    // subscriptions of all clients
 	Subscriptions        int    // those of clients and the program, a shared group counted once
 	QueuedBytes          int64  // size of the messages in the queues, those in flight included
 	BacklogBytes         int64  // size of the queued messages on disk; see WithBacklogLimit
@@ -476,8 +479,7 @@ type Metrics struct {
 	// With very many sessions, they may be up to 30 s old.
 	QueuedMessages int
 	LongestQueue   int
-	// FullestQueue is the greatest share of its own limits, in messages or bytes, that a queue
-	// uses.
+	// FullestQueue is the highest fraction of its limit, in messages or bytes, that any queue uses.
 	FullestQueue float64
 
 	// Retained messages.
@@ -513,7 +515,7 @@ type Metrics struct {
 	// reported; see DropObserver.
 	Dropped        map[DropReason]uint64
 	DropEventsLost uint64
-	// PublishesRefused is the part of Dropped that is no loss: the publisher got an error or no
+	// PublishesRefused is the part of Dropped that is not a loss: the publisher got an error or no
 	// acknowledgement, and can send the message again. Each attempt counts.
 	PublishesRefused map[DropReason]uint64
 
@@ -530,8 +532,8 @@ type Metrics struct {
 	Latency Latencies
 }
 
-// Latencies says how long things have taken on this node. Of each connection, at most one message
-// in 10 ms is timed in each direction.
+// Latencies has histograms of the latency on this node. For each connection, at most one message in
+// 10 ms is timed in each direction.
 type Latencies struct {
 	// Acknowledge is the time from a PUBLISH to its PUBACK or PUBREC.
 	Acknowledge Histogram
@@ -577,7 +579,7 @@ func (h Histogram) Add(o Histogram) Histogram {
 }
 
 // Sub returns the durations since an earlier state of the histogram. It returns h if the counts
-// have begun again since.
+// have started again since.
 func (h Histogram) Sub(earlier Histogram) Histogram {
 	since := Histogram{Sum: h.Sum - earlier.Sum}
 	for i, c := range earlier.Counts {
@@ -609,5 +611,5 @@ func (h Histogram) Quantile(q float64) time.Duration {
 
 // Metrics returns the current metrics of this node. It may be called at any time.
 func (b *Broker) Metrics() Metrics {
-	return publicMetrics(partsOf(b).engine.Metrics())
+	return reshape.To[Metrics](partsOf(b).engine.Metrics())
 }

@@ -10,13 +10,12 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/shoalmq/shoal/internal/base/clustername"
-	"github.com/shoalmq/shoal/internal/base/disposable"
+	"github.com/shoalmq/shoal/internal/base/clusterapi"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/ipnet"
 	"github.com/shoalmq/shoal/internal/broker/deadletters"
 	"github.com/shoalmq/shoal/internal/broker/engine"
-	"github.com/shoalmq/shoal/internal/broker/listeners"
+	"github.com/shoalmq/shoal/internal/broker/lifecycle"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/internal/transport/listen"
 	"github.com/shoalmq/shoal/packets"
@@ -66,6 +65,7 @@ type config struct {
 	tableLimit          int64
 	deadLetters         deadletters.Limits
 	handlers            []handler
+	properties          []propertySource
 	compat              engine.Compatibility
 	origins             []string
 	proxies             []string
@@ -93,10 +93,11 @@ func WithHook(h ...any) Option { return func(c *config) { c.hooks = append(c.hoo
 // a Storage that all nodes share, such as that of storage/redis; see [FencedStorage].
 func WithStorage(s Storage) Option { return func(c *config) { c.storage = s } }
 
-// WithMemoryOnly accepts that the broker has its data only in memory, and loses it when it stops,
-// or when all nodes of its cluster do. Without that, [New] refuses a cluster, [WithSubscription], a
-// bridge or a stream if there is neither a [Storage] nor a directory of the node, and
-// [Broker.Subscribe] refuses a Name. The option has no effect if there is such a place.
+// WithMemoryOnly confirms that the broker may keep its data only in memory, and so lose it when it
+// stops, or when all nodes of its cluster stop. A broker that has neither a [Storage] nor a node
+// directory needs this option: otherwise [New] refuses a cluster, [WithSubscription], a bridge or a
+// stream, and [Broker.Subscribe] refuses a durable subscription. The option has no effect on a
+// broker that has persistent storage.
 func WithMemoryOnly() Option { return func(c *config) { c.memoryOnly = true } }
 
 // WithCluster makes the broker a node of a cluster. The node needs a directory or a shared
@@ -104,8 +105,8 @@ func WithMemoryOnly() Option { return func(c *config) { c.memoryOnly = true } }
 func WithCluster(cl Cluster) Option { return func(c *config) { c.cluster = append(c.cluster, cl) } }
 
 // WithClusterName names the cluster of nodes that share a store. The store records the name. A node
-// with another name, or with none, then neither joins this cluster nor founds one on its data. That
-// keeps a staging system out of the store of production. Two clusters in one Redis also need
+// with another name, or with none, then neither joins this cluster nor bootstraps one on its data.
+// That keeps a staging system out of the production store. Two clusters in one Redis also need
 // their own prefixes.
 //
 // A name has up to 128 printable characters without spaces, and "" means none. A running cluster
@@ -114,14 +115,15 @@ func WithClusterName(name string) Option { return func(c *config) { c.clusterNam
 
 // WithLogger sets the logger of the broker. By default nothing is logged.
 //
-// The first drop or refusal for a client and a reason is a warning, and repetitions are summed up
+// The first drop or refusal for a client and a reason is a warning, and repetitions are summarised
 // once a minute. Beyond 200 clients at a time, the others share one line for each reason. There is
 // no warning for messages that expire, end with their session, are refused by a hook, or have QoS 0
 // and no connected recipient.
 func WithLogger(l *slog.Logger) Option { return func(c *config) { c.logger = l } }
 
 // WithConnectionLog logs each client that connects or disconnects at the level Info instead of
-// Debug, with its address and the reason. Connections that fail are logged without it too, in sums.
+// Debug, with its address and the reason. Connections that fail are logged without this option too,
+// as summaries.
 func WithConnectionLog() Option { return func(c *config) { c.connectionLog = true } }
 
 // WithSysInterval sets how often the broker publishes the $SYS topics whose values have
@@ -180,9 +182,9 @@ func (c *Capabilities) validate() error {
 // goes to exactly one member. With every strategy, connected members are preferred to
 // disconnected ones.
 //
-// SharedRoundRobin, SharedRandom and SharedLeastLoaded also pass over a member that has
-// acknowledged nothing for 2 s while messages wait for it. It keeps the messages that it was sent,
-// the others get the rest, and it takes part again when its window has room.
+// SharedRoundRobin, SharedRandom and SharedLeastLoaded also skip a member that has acknowledged
+// nothing for 2 s while messages wait for it. It keeps the messages that it was sent, the others
+// get the rest, and it takes part again when its window has space.
 //
 // With SharedSticky and SharedByClient, a full queue slows the publishers down. Another member gets
 // only those messages that would otherwise be dropped.
@@ -271,10 +273,13 @@ func validateStrategies(m map[string]SharedStrategy) error {
 // publisher of a QoS 0 message still gets no acknowledgement.
 func WithQoSOfSubscription() Option { return func(c *config) { c.compat.UpgradeQoS = true } }
 
-// WithQueuedQoS0 keeps messages of QoS 0 for a persistent session while its client is away. This is
+// WithQueuedQoS0 keeps QoS 0 messages for a persistent session while its client is offline. This is
 // what the option queue_qos0_messages of mosquitto does. They count against the limits of the
 // queue, and still come at most once: they are dropped if the store is full or fails, or if a node
 // fails while it may have sent them. Shared subscriptions get none.
+//
+// The queues of bridges keep such messages too, in order with the others, until the bridge has
+// delivered them. Like those of QoS 1, they may cross twice after a failure.
 func WithQueuedQoS0() Option { return func(c *config) { c.compat.QueueQoS0 = true } }
 
 // WithoutWillOnTakeover does not publish the will of a connection that the broker closes because
@@ -285,14 +290,14 @@ func WithoutWillOnTakeover() Option {
 	return func(c *config) { c.compat.NoWillOnTakeover = true }
 }
 
-// WithRefusalCodes answers a message of MQTT 5 with Quota exceeded (0x97) if there is no room for
-// it, and with Implementation specific error (0x83) if the store fails. The publisher must then
-// publish it anew, which client libraries do not do [MQTT-4.4.0-2].
+// WithRefusalCodes answers the message of an MQTT 5 client with Quota exceeded (0x97) if there is
+// no space for it, and with Implementation specific error (0x83) if the store fails. The publisher
+// must then publish it as a new message, which client libraries do not do [MQTT-4.4.0-2].
 //
-// By default, and always with MQTT 3, the broker holds such a message and the client's later ones,
-// and acknowledges them when there is space. The client stays connected, unless it sends more than
-// its Receive Maximum or the outcome of a message is unknown. It then repeats its messages by
-// itself, if it has a persistent session.
+// By default, and always with MQTT 3, the broker applies backpressure instead: it holds such a
+// message and the client's later ones, and acknowledges them when there is space. The client stays
+// connected, unless it sends more than its Receive Maximum or the outcome of a message is unknown.
+// It then repeats its messages by itself, if it has a persistent session.
 func WithRefusalCodes() Option { return func(c *config) { c.compat.RefusalCodes = true } }
 
 // WithStrictReceiveMaximum disconnects every MQTT 5 client that exceeds [Limits].ReceiveMaximum,
@@ -302,7 +307,7 @@ func WithStrictReceiveMaximum() Option {
 	return func(c *config) { c.compat.StrictReceiveMaximum = true }
 }
 
-// WithRetainedRights checks the authorization of the publisher again before a retained message is
+// WithRetainedRights checks the permissions of the publisher again before a retained message is
 // sent to a new subscriber. If the publisher is no longer allowed to publish to the topic, the
 // message is not sent. This is what the option check_retain_source of mosquitto does.
 //
@@ -324,13 +329,13 @@ const maxIDPrefix = 1024
 // validateIDPrefix checks the prefix of WithAssignedClientIDPrefix, which is nil if none was set.
 func validateIDPrefix(p *string) error {
 	if p != nil && (len(*p) > maxIDPrefix || !utf8.ValidString(*p) || strings.ContainsRune(*p, 0)) {
-		return fmt.Errorf("shoal: WithAssignedClientIDPrefix: %.40q is no prefix; it must be UTF-8 of at most %d bytes without U+0000", *p, maxIDPrefix)
+		return fmt.Errorf("shoal: WithAssignedClientIDPrefix: %.40q is not a prefix; it must be UTF-8 of at most %d bytes without U+0000", *p, maxIDPrefix)
 	}
 	return nil
 }
 
 // validate checks everything that can be checked without I/O, and returns all errors joined.
-func (c *config) validate() (endpoints []listeners.Endpoint, err error) {
+func (c *config) validate() (endpoints []lifecycle.Endpoint, err error) {
 	var errs []error
 	if c.isWitness() {
 		errs = append(errs, c.validateWitness())
@@ -361,7 +366,7 @@ func (c *config) validate() (endpoints []listeners.Endpoint, err error) {
 	if len(c.cluster) > 0 && c.storage != nil {
 		errs = append(errs, checkSharedStorage(c.storage))
 	}
-	if len(c.cluster) > 0 && c.storage == nil && disposable.Of(c.cluster[0]) != nil {
+	if len(c.cluster) > 0 && c.storage == nil && clusterapi.StatelessLogOf(c.cluster[0]) != nil {
 		errs = append(errs, errors.New("shoal: cluster.Config.Disposable needs a store that all replicas share: add WithStorage, for example with storage/redis"))
 	}
 	errs = append(errs, c.validateClusterName(), c.validatePlace())
@@ -402,7 +407,7 @@ func (c *config) validate() (endpoints []listeners.Endpoint, err error) {
 func (c *config) validatePlace() error {
 	switch {
 	case len(c.cluster) > 0 && (c.cluster[0] == nil || c.storage != nil ||
-		disposable.Of(c.cluster[0]) != nil):
+		clusterapi.StatelessLogOf(c.cluster[0]) != nil):
 		return nil // the checks of the cluster and its store have their own errors
 	case len(c.cluster) > 0:
 		return c.needPlace("WithCluster", "the cluster")
@@ -463,7 +468,7 @@ func (c *config) validateClusterName() error {
 	if c.clusterName == "" {
 		return nil
 	}
-	if err := clustername.Check(c.clusterName); err != nil {
+	if err := clusterapi.CheckName(c.clusterName); err != nil {
 		return fmt.Errorf("shoal: WithClusterName: %w", err)
 	}
 	if fenced, ok := c.storage.(FencedStorage); !ok || !fenced.Shared() || len(c.cluster) == 0 {

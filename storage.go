@@ -38,9 +38,9 @@ type Storage interface {
 	Commit(ctx context.Context, ops []Op) error
 
 	// Scan calls fn for each entry of space whose key is equal to or greater than from, in
-	// ascending byte order. If from is nil, it begins with the first entry. key and value are
-	// valid only until fn returns. value is never nil, also if it is empty. If fn returns an error,
-	// Scan stops and returns that error unchanged.
+	// ascending byte order. If from is nil, it starts with the first entry. key and value are valid
+	// only until fn returns. value is never nil, even if it is empty. If fn returns an error, Scan
+	// stops and returns that error unchanged.
 	Scan(ctx context.Context, space string, from []byte, fn func(key, value []byte) error) error
 
 	// Close releases the store. The broker calls it once, after the last Commit has returned.
@@ -242,10 +242,10 @@ type FencedStorage interface {
 	// or became empty.
 	CommitFenced(ctx context.Context, ops []Op, fences map[string]Fence) (stale []string, err error)
 
-	// Spaces calls fn for each Space that has entries and whose name begins with prefix, in any
-	// order. It may pass the same Space more than once. Spaces that are created or deleted
-	// during the call may be passed or not. If fn returns an error, Spaces stops and returns
-	// that error unchanged. fn may call any method.
+	// Spaces calls fn for each Space that has entries and whose name starts with prefix, in any
+	// order. It may pass the same Space more than once. Spaces that are created or deleted during
+	// the call may be passed or not. If fn returns an error, Spaces stops and returns that error
+	// unchanged. fn may call any method.
 	Spaces(ctx context.Context, prefix string, fn func(space string) error) error
 }
 
@@ -267,8 +267,8 @@ type FailoverTeller interface {
 
 // ShardedStorage is for authors of Storage drivers: an optional interface of a [FencedStorage]
 // whose Spaces are spread over servers that fail separately. A node of a cluster then commits to
-// each shard by itself, concurrently, and a shard that is slow, full or away concerns only the
-// sessions on it and those who publish to them.
+// each shard by itself, concurrently, and a shard that is slow, full or unreachable affects only
+// the sessions on it and the clients that publish to them.
 //
 // The answers may be out of date: a commit must reach its Spaces wherever they are. If a commit
 // fails because of some Spaces alone, ShardOf may give these a name that Shards does not have. The
@@ -337,8 +337,8 @@ const (
 	DurabilityMemory
 	// DurabilityQuorum acknowledges when a majority of the cluster's nodes has the data where it
 	// survives the end of the process, but not necessarily on disk. If a majority of the nodes
-	// loses its power, whatever their disks had not written yet is lost, and messages of QoS 2 may
-	// be repeated. A broker without a cluster acknowledges when its Storage has the data.
+	// loses its power, whatever their disks had not written yet is lost, and QoS 2 messages may be
+	// repeated. A broker without a cluster acknowledges when its Storage has the data.
 	DurabilityQuorum
 	// DurabilityFsync acknowledges when a majority of the cluster's nodes has the data on disk.
 	// The nodes need a data directory for it (cluster.Config.Dir). With a shared store it also
@@ -380,7 +380,7 @@ func ParseDurability(name string) (Durability, error) {
 // Durabilities say which Durability applies to which message. The most specific setting that is
 // not DurabilityDefault wins, in this order:
 //
-//  1. Message.Durability, for messages that the program publishes
+//  1. Message.Durability, for messages that the application publishes
 //  2. Topics, by the TopicName of the message
 //  3. Listeners, by the listener to which the publisher is connected
 //  4. Broker
@@ -406,13 +406,13 @@ type Durabilities struct {
 // see [DurabilityDefault].
 func WithDurability(d Durabilities) Option { return func(c *config) { c.durabilities = d } }
 
-// WithWriteDelay sets how long a broker without a cluster collects changes that nobody waits for,
-// before it writes them to its [Storage]. The default is 5 s, which spares flash memory. With a
-// negative delay it writes them at once.
+// WithWriteDelay sets how long a broker without a cluster buffers changes that nobody is waiting
+// for before it writes them to its [Storage]. The default is 5 s, which reduces wear on flash
+// memory. With a negative delay it writes them at once.
 //
-// Such changes are retained messages of QoS 0, messages with DurabilityMemory, and the news that a
-// subscriber has acknowledged a message. If the process is killed, the former two may be lost, and
-// a message of QoS 1 may be delivered again. They are written earlier when 1 MiB has collected,
+// Such changes are retained QoS 0 messages, messages with DurabilityMemory, and the record that a
+// subscriber has acknowledged a message. If the process is killed, the first two kinds may be lost,
+// and a QoS 1 message may be delivered again. They are written earlier when 1 MiB has collected,
 // with any change that somebody waits for, and by [Broker.Shutdown].
 func WithWriteDelay(d time.Duration) Option { return func(c *config) { c.writeDelay = d } }
 
@@ -436,7 +436,7 @@ func (d *Durabilities) validate(listeners []string, cl Cluster) error {
 		case v > DurabilityFsync:
 			errs = append(errs, fmt.Errorf("shoal: WithDurability: %s is %v, which does not exist; use one of the constants", where, v))
 		case v == DurabilityFsync && cl != nil && !cl.Stable():
-			errs = append(errs, fmt.Errorf("shoal: WithDurability: %s is fsync, and this node's log is in memory: give the cluster a directory (cluster.Config.Dir); for disposable replicas, keep the default and let the store sync, as Redis does with appendfsync always", where))
+			errs = append(errs, fmt.Errorf("shoal: WithDurability: %s is fsync, and this node's log is in memory: give the cluster a directory (cluster.Config.Dir); for stateless replicas, keep the default and let the store sync, as Redis does with appendfsync always", where))
 		}
 	})
 	for name := range d.Listeners {

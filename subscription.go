@@ -2,7 +2,6 @@ package shoal
 
 import (
 	"context"
-	"fmt"
 	"iter"
 	"slices"
 	"sync/atomic"
@@ -11,8 +10,8 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/inproc"
-	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
+	"github.com/shoalmq/shoal/internal/state/naming"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -22,12 +21,12 @@ type SubscribeOptions struct {
 	// QoS is the maximum QoS of the messages. With a Name it is at least 1, because a session keeps
 	// no message of QoS 0.
 	QoS packets.QoS
-	// Buffer and BufferBytes limit the messages that wait for Next, by number and by size.
-	// Defaults 1,024 and 16 MiB. A message that does not fit is dropped, with the reason
-	// queue_full, and Next returns ErrQueueFull in its place. If Limits.WhenFull is QueueWait, the
-	// broker slows down the publishers of QoS 1 and 2 instead, as long as the program continues to
-	// call Next. An empty buffer accepts a message of any size. Retained messages for new filters
-	// do not need the buffer.
+	// Buffer and BufferBytes limit the messages that wait for Next, by number and by size. Defaults
+	// 1,024 and 16 MiB. A message that does not fit is dropped, with the reason queue_full, and
+	// Next returns ErrQueueFull in its place. If Limits.WhenFull is QueueWait, the broker slows
+	// down the publishers of QoS 1 and 2 instead, as long as the application continues to call
+	// Next. An empty buffer accepts a message of any size. Retained messages for new filters do not
+	// need the buffer.
 	Buffer      int
 	BufferBytes int
 	// RetainHandling and RetainAsPublished have the same meaning as in a SUBSCRIBE packet.
@@ -36,9 +35,9 @@ type SubscribeOptions struct {
 	// Name makes the subscription durable: it gets a persistent session like that of a client.
 	// After a restart, or on another node of the cluster, it continues with the messages that have
 	// arrived in the meantime. Messages that are published with QoS 0 arrive only while it is open.
-	// Limits.QueuedMessages and QueuedBytes apply to its queue, which refuses publishers when it is
-	// full, also while the subscription is closed. A Name consists of letters, digits and the
-	// characters - _ . The broker needs a place for its data; see [WithMemoryOnly].
+	// Limits.QueuedMessages and QueuedBytes apply to its queue, which applies backpressure when it
+	// is full, even while the subscription is closed. A Name consists of letters, digits and the
+	// characters - _ . The broker needs persistent storage; see [WithMemoryOnly].
 	//
 	// In a cluster only one subscription with the same Name is active at a time; Subscribe waits
 	// until this one is. When another one takes over, Next returns ErrTakenOver. When this node
@@ -49,23 +48,23 @@ type SubscribeOptions struct {
 	// If the session has filters of an earlier subscription that are not among the new ones,
 	// they are removed.
 	Name string
-	// AcknowledgeByHand keeps each message of QoS 1 and 2 in the session until the program
-	// calls Message.Acknowledge or Message.Refuse. Next returns no more messages than Buffer,
-	// BufferBytes, Limits.InFlight and Limits.InFlightBytes allow before that. By default Next
-	// acknowledges each message.
-	// AcknowledgeByHand needs a Name.
+	// AcknowledgeByHand turns on manual acknowledgement. It keeps each message of QoS 1 and 2 in
+	// the session until the application calls Message.Acknowledge or Message.Refuse. Next returns
+	// no more messages than Buffer, BufferBytes, Limits.InFlight and Limits.InFlightBytes allow
+	// before that. By default Next acknowledges each message. AcknowledgeByHand needs a Name.
 	AcknowledgeByHand bool
 	// Expiry is how long the session of a Name is kept while there is no subscription with that
 	// Name. By default it does not expire.
 	Expiry time.Duration
-	// SkipWhenFull is for a program that only looks at the traffic. A message that does not fit
-	// into the buffer is left out: no publisher is slowed down, and it counts in
-	// Subscription.Skipped and not as dropped. It needs a subscription without a Name, and has no
+	// SkipWhenFull is for an application that only observes the traffic. A message that does not
+	// fit into the buffer is left out: no publisher is slowed down, and it counts in
+	// Subscription.Skipped and not as dropped. It needs a non-durable subscription, and has no
 	// effect on shared filters.
 	SkipWhenFull bool
 }
 
-// Subscription receives messages for the program. [Broker.Subscribe] makes one.
+// Subscription receives messages for the application. [Broker.Subscribe] makes
+// one.
 type Subscription struct {
 	b     *Broker
 	inner any // see partsOf
@@ -76,23 +75,23 @@ type Subscription struct {
 	listed interface{ Remove(inner any, name string) }
 }
 
-// namedOf returns nil for a subscription without a Name.
+// namedOf returns nil for a non-durable subscription.
 func namedOf(l *Subscription) *inproc.Subscription {
 	named, _ := l.inner.(*inproc.Subscription)
 	return named
 }
 
-// unnamedOf is for a subscription without a Name.
+// unnamedOf is for a non-durable subscription.
 func unnamedOf(l *Subscription) *engine.LocalSubscription {
 	return l.inner.(*engine.LocalSubscription)
 }
 
-// Subscribe subscribes the program to one or more TopicFilters, which may be
-// "$share/group/filter". When it returns, the subscription is active on all nodes of the
-// cluster, and receives every message that is published from then on. Close it when it is no
-// longer needed. Until then, its shared groups are closed for clients; see [AdmitToGroup].
+// Subscribe subscribes the application to one or more TopicFilters, which may be
+// "$share/group/filter". When it returns, the subscription is active on all nodes of the cluster,
+// and receives every message that is published from then on. Close it when it is no longer needed.
+// Until then, its shared groups are closed for clients; see [AdmitToGroup].
 //
-// A filter for which no message could ever come is [ErrInvalidArgument]. One that begins with
+// A filter for which no message could ever come is [ErrInvalidArgument]. One that starts with
 // "$stream/" is such a filter if the broker has streams; package streams reads these.
 func (b *Broker) Subscribe(ctx context.Context, filters []string,
 	opts SubscribeOptions,
@@ -122,9 +121,9 @@ func (b *Broker) subscribe(ctx context.Context, filters []string, opts Subscribe
 	}
 	if opts.Name != "" {
 		if opts.SkipWhenFull {
-			return nil, errs.Invalidf("shoal: Subscribe: a subscription with a Name keeps its messages; leave out Name or SkipWhenFull")
+			return nil, errs.Invalidf("shoal: Subscribe: a durable subscription (one with a Name) keeps its messages; leave out Name or SkipWhenFull")
 		}
-		if err := validateName(opts.Name); err != nil {
+		if err := naming.ValidateName(opts.Name); err != nil {
 			return nil, errs.Invalidf("shoal: Subscribe: Name %q: %w", opts.Name, err)
 		}
 		if err := partsOf(b).cfg.needPlace("Subscribe", "the subscription "+opts.Name); err != nil {
@@ -148,31 +147,14 @@ func (b *Broker) subscribe(ctx context.Context, filters []string, opts Subscribe
 	return &Subscription{b: b, inner: sub}, nil
 }
 
-// validateName reports what is wrong with the Name of a subscription or a bridge.
-func validateName(name string) error {
-	if name == "" || len(name) > 128 {
-		return fmt.Errorf("it has %d bytes; use 1 to 128", len(name))
-	}
-	for _, r := range name {
-		switch {
-		case r >= 'a' && r <= 'z', r >= 'A' && r <= 'Z', r >= '0' && r <= '9', r == '-', r == '_',
-			r == '.':
-		default:
-			return fmt.Errorf("it contains %q; use letters, digits, and the characters - _ . alone",
-				r)
-		}
-	}
-	return nil
-}
-
 // Next waits for the next message, until ctx ends. Only one goroutine at a time may call it.
 //
-// A subscription without a Name returns [ErrQueueFull] where it has missed messages. The next call
-// goes on behind that gap.
+// A non-durable subscription returns [ErrQueueFull] at the point where it has missed messages. The
+// next call continues after the gap.
 //
-// After Close it returns the remaining messages, and then [ErrClosed]. A subscription with a
-// Name returns an error as soon as it has ended; the remaining messages stay in its session. It
-// returns no message while this node does not serve, because another node may have taken over.
+// After Close it returns the remaining messages, and then [ErrClosed]. A durable subscription
+// returns an error as soon as it has ended; the remaining messages stay in its session. It returns
+// no message while this node is not serving, because another node may have taken over.
 func (l *Subscription) Next(ctx context.Context) (Message, error) {
 	if namedOf(l) == nil {
 		m, err := unnamedOf(l).Next(ctx)
@@ -236,7 +218,7 @@ func (l *Subscription) Skipped() uint64 {
 // once.
 //
 // The error is [ErrTakenOver] while another subscription with the same Name is open, and
-// [ErrClosed] after [Broker.Shutdown] has begun. After an error the session may still collect
+// [ErrClosed] after [Broker.Shutdown] has started. After an error the session may still collect
 // messages; call Remove again, or [Broker.DeleteConsumer].
 func (l *Subscription) Remove() error {
 	if err := l.Close(); err != nil || namedOf(l) == nil || l.removed.Load() {
@@ -265,10 +247,10 @@ func (l *Subscription) unlist() {
 	}
 }
 
-// checkFilters returns an error for each valid TopicFilter for which the program could never get a
-// message.
+// checkFilters returns an error for each valid TopicFilter for which the application could never
+// get a message.
 func (b *Broker) checkFilters(filters []string) error {
 	return inventory.CheckOwnFilters(filters, partsOf(b).hooks.hasStreams())
 }
 
-func (h *hooks) hasStreams() bool { return slices.Contains(h.reserved, streamname.Level) }
+func (h *hooks) hasStreams() bool { return slices.Contains(h.reserved, naming.StreamLevel) }

@@ -12,9 +12,10 @@ import (
 // cluster have all records in memory. Records survive a restart if sessions do, and are in backups.
 // No MQTT client can read them. All methods may be called concurrently.
 //
-// Reads ask no other node, and see every write that has returned on any node. So they wait, until
-// their context ends, while this node does not serve clients. They may also see a write that has
-// not returned yet. The methods keep working while [Broker.Shutdown] sends the clients away.
+// Reads ask no other node, and see every write that has returned on any node. To ensure that, they
+// wait, until their context ends, while this node does not serve clients. They may also see a write
+// that has not returned yet. The methods keep working while [Broker.Shutdown] disconnects the
+// clients.
 //
 // Large tables have a cost beyond memory. Each snapshot of a node contains all records. With Redis,
 // one node copies the records there, and compares all of them with Redis whenever it takes over
@@ -26,7 +27,7 @@ type Table struct {
 
 // Table returns the table with a name, which need not be created. A name has 1 to 64 lowercase
 // letters, digits, dots, underscores and hyphens; otherwise the methods return an error. Names that
-// begin with "shoal." are those of this module's packages. It is the same on all nodes of a
+// start with "shoal." are those of this module's packages. It is the same on all nodes of a
 // cluster, and this node need not serve yet.
 func (b *Broker) Table(name string) *Table { return &Table{b, name} }
 
@@ -128,11 +129,12 @@ func (t *Table) Delete(ctx context.Context, key string, version uint64) error {
 // Watch calls fn with the keys that any node has written or deleted since the last call, on the
 // caller's goroutine. If keys is nil, any record may have changed: at the first call, after this
 // node has caught up from a snapshot, and after very many changes. Watch may be called before
-// [Broker.Start], and while this node does not serve.
-// It returns the error of ctx, or [ErrClosed] when the broker stops.
+// [Broker.Start], and while this node is not serving. It returns the error of ctx, or [ErrClosed]
+// when the broker stops.
 //
-// A write waits up to 5 s for fn to return, on all serving nodes. So what fn does with a change
-// holds everywhere when the write returns. A write with the context of fn does not wait.
+// A write waits up to 5 s for fn to return, on all serving nodes. Whatever fn does with a change is
+// therefore in effect on all nodes when the write returns. A write with the context of fn does not
+// wait.
 func (t *Table) Watch(ctx context.Context, fn func(ctx context.Context, keys []string)) error {
 	if fn == nil {
 		return errs.Invalidf("shoal: Table.Watch: the function is nil")

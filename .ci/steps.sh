@@ -7,8 +7,7 @@ GOFLAGS="$(go env GOFLAGS) -trimpath -count=1 -vet=off"
 export GOFLAGS
 export MAKEFLAGS=--no-print-directory
 
-# internal/dev is a module of its own. With its workspace one command tests both modules, so that
-# the waits of their tests overlap.
+# internal/dev is a module of its own. With its workspace, one command reaches both modules.
 export GOWORK=$PWD/internal/dev/go.work
 all=(./... ./internal/dev/...)
 
@@ -32,6 +31,28 @@ step() {
 	results+=("$(printf '%-16s %-6s %5d s' "$name" "$result" $((SECONDS - began)))")
 	echo "== ${results[-1]}"
 	return "$status"
+}
+
+# in_background NAME COMMAND… starts a step with the lowest priority, so that it takes no time from
+# tests that run in real time. join_background waits for these steps, and prints their output.
+background=()
+in_background() {
+	local log
+	log=$(mktemp)
+	(step "$1" nice -n 19 "${@:2}") >"$log" 2>&1 &
+	background+=("$! $log")
+}
+
+join_background() {
+	local job log
+	for job in "${background[@]}"; do
+		log=${job#* }
+		wait "${job%% *}" || failed=1
+		cat "$log"
+		results+=("$(tail -n 1 "$log" | cut -c 4-)")
+		rm -f "$log"
+	done
+	background=()
 }
 
 # finish prints the table of the steps, and ends the script with status 1 if one has failed.

@@ -39,7 +39,7 @@ var ranks = map[Role]int{roleNone: 0, RoleRead: 1, RoleOperate: 2}
 
 // Token gives a role to requests with the header "Authorization: Bearer " and its Secret.
 type Token struct {
-	// Name stands for the token in the log.
+	// Name identifies the token in the log.
 	Name string
 	// Secret must have at least 16 characters. [crypto/rand.Text] returns a good one.
 	Secret string
@@ -53,7 +53,8 @@ const (
 	unguessable = 26
 )
 
-// Validate returns an error if a field of the token is not valid. It does not contain the secret.
+// Validate returns an error if a field of the token is not valid. The error does not contain the
+// secret.
 func (t Token) Validate() error {
 	switch {
 	case t.Name == "":
@@ -69,8 +70,8 @@ func (t Token) Validate() error {
 	return nil
 }
 
-// SetTokens replaces Config.Tokens. Watches, traces, downloads and uploads with a token that is
-// gone end at once. If there is an error, the previous tokens remain in force.
+// SetTokens replaces Config.Tokens. Watches, traces, downloads and uploads whose token has been
+// removed end at once. If there is an error, the previous tokens remain in force.
 func (h *Handler) SetTokens(tokens []Token) error {
 	all := make(holders)
 	if h.cfg.Token != "" {
@@ -166,7 +167,7 @@ func (h *Handler) checkUser(r *http.Request, name, password string) (who caller,
 	return h.attempted(r, who, "the user name or the password is wrong")
 }
 
-// userPrefix begins the name of a caller who has shown a password.
+// userPrefix starts the name of a caller who has shown a password.
 const userPrefix = "user "
 
 // awaitUserCheck takes one of the places for calls of Config.User.

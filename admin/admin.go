@@ -22,7 +22,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/builtin"
 	"github.com/shoalmq/shoal/hook/delayed"
-	"github.com/shoalmq/shoal/internal/base/advice"
+	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/operate/adminapi"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/streams"
@@ -56,9 +56,9 @@ type Config struct {
 	// Tokens are further tokens, each with a role. Without one that has RoleOperate, or a user with
 	// that role, nothing can be changed. See also Handler.SetTokens.
 	Tokens []Token
-	// TokenFile is the absolute path of a file named "operator.token" with one of the tokens. It
-	// is told to requests from this machine, so that shoalctl finds it. The handler does not
-	// read it.
+	// TokenFile is the absolute path of a file named "operator.token" with one of the tokens. The
+	// handler reports the path to requests from this machine, so that shoalctl can find the token.
+	// It does not read the file itself.
 	TokenFile string
 	// OpenComqttLists lets requests from this machine list clients and topics below /api/v1
 	// without credentials, as tools for comqtt expect. It has no effect with Token or User, or if
@@ -88,15 +88,15 @@ type Config struct {
 	Tenants *tenants.Manager
 	// NodeSettings is the response to GET /api/v1/node/config. It must not have secrets.
 	NodeSettings map[string]any
-	// Leave is called for DELETE /api/v1/node/{name}. It must begin to shut the broker down, so
+	// Leave is called for DELETE /api/v1/node/{name}. It must start to shut the broker down, so
 	// that it leaves its cluster, and must not wait for that. Default: the path answers 501.
 	Leave func()
-	// Logger gets the audit log: each change with who has requested it, and failed attempts to log
-	// in. Default slog.Default().
+	// Logger gets the audit log: each change and who requested it, and failed attempts to log in.
+	// Default slog.Default().
 	Logger *slog.Logger
 	// NoPage disables the dashboard.
 	NoPage bool
-	// Collectors have further metrics for /metrics, for example those of the program.
+	// Collectors have further metrics for /metrics, for example those of the application.
 	Collectors []prometheus.Collector
 	// Client is used to ask for the statistics of nodes that do not answer over the connections of
 	// the cluster. Default: a client with a timeout of three seconds.
@@ -142,12 +142,8 @@ func New(cfg Config) (*Handler, error) {
 	if cfg.Streams == nil {
 		cfg.Streams = streamsOf(cfg.Broker)
 	}
-	if cfg.Client == nil {
-		cfg.Client = &http.Client{Timeout: 3 * time.Second}
-	}
-	if cfg.Logger == nil {
-		cfg.Logger = slog.Default()
-	}
+	cfg.Client = cmp.Or(cfg.Client, &http.Client{Timeout: 3 * time.Second})
+	cfg.Logger = cmp.Or(cfg.Logger, slog.Default())
 	cfg.UserRole = cmp.Or(cfg.UserRole, RoleRead)
 	if !cfg.UserRole.includes(RoleRead) {
 		return nil, fmt.Errorf("admin: Config.UserRole must be %s or %s", RoleRead, RoleOperate)
@@ -225,7 +221,7 @@ func (h *Handler) live(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), 10*time.Millisecond)
 	defer cancel()
 	e, ok := errors.AsType[*shoal.Error](h.cfg.Broker.Ready(ctx))
-	if ok && advice.NeedsRestart(e.Reason) {
+	if ok && errs.NeedsRestart(e.Reason) {
 		http.Error(w, e.Reason, http.StatusServiceUnavailable)
 		return
 	}

@@ -32,11 +32,44 @@ func (h *Handler) previewBan(ctx context.Context, _ *call, in api.BanRef) (api.B
 	return h.effectOf(ctx, ban), nil
 }
 
+// extended returns what must be stored for a new ban, so that it does not weaken an existing ban of
+// the same clients: the later end, and with it the reason, unless only the other ban has one.
+func (h *Handler) extended(ctx context.Context, ban shoal.Ban) (shoal.Ban, error) {
+	source := inventory.Of(h.cfg.Broker)
+	if err := source.AwaitCurrent(ctx); err != nil {
+		return ban, err
+	}
+	old := source.SameBan(inventory.Ban(ban))
+	switch {
+	case old == nil:
+	case !ban.Until.IsZero() && (old.Until.IsZero() || old.Until.After(ban.Until)):
+		ban.Until, ban.Reason = old.Until, cmp.Or(old.Reason, ban.Reason)
+	default:
+		ban.Reason = cmp.Or(ban.Reason, old.Reason)
+	}
+	return ban, nil
+}
+
+// optionalBan converts a ban that may be nil.
+func optionalBan(ban *inventory.Ban) *api.Ban {
+	if ban == nil {
+		return nil
+	}
+	return new(banOf(shoal.Ban(*ban)))
+}
+
+func (h *Handler) markBanned(c *api.Client) {
+	if !c.Program {
+		c.Ban = optionalBan(inventory.Of(h.cfg.Broker).BanOf(c.ClientID, c.User, c.Address))
+	}
+}
+
 // effectOf says whom a ban hits. A search that fails gives a partial result, and no error, so that
-// an operator can still ban while a node is away.
+// an operator can still ban while a node is offline.
 func (h *Handler) effectOf(ctx context.Context, ban shoal.Ban) (e api.BanEffect) {
 	ctx, cancel := context.WithTimeout(ctx, banSearchTime)
 	defer cancel()
+	e.Existing = optionalBan(inventory.Of(h.cfg.Broker).SameBan(inventory.Ban(ban)))
 	var names []string
 	for c, err := range h.clientsOf(ctx, ban) {
 		if err != nil {

@@ -227,7 +227,7 @@ func userGroupOf(g builtin.Group) api.UserGroup {
 }
 
 // changedGroup returns a group as a request wants it. Networks and limits stay unless the request
-// has them, so that a program that knows only rules cannot remove them.
+// has them, so that an application that knows only rules cannot remove them.
 func (c usersCall) changedGroup(ctx context.Context, in *api.UserGroup) (builtin.Group, error) {
 	g, err := c.users.Group(ctx, in.Name)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

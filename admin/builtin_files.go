@@ -25,7 +25,7 @@ func (g generatedPasswords) Write(p []byte) (int, error) {
 	return len(p), g.c.send(api.ImportEvent{Kind: "passwords", Passwords: string(p)})
 }
 
-// readFile reads the body of an import, unless the memory limit has no room even for that.
+// readFile reads the body of an import, unless the memory limit has no space even for that.
 func (c usersCall) readFile() ([]byte, error) {
 	const copies = 4 // reading needs two, and the import more
 	most := max(inventory.Of(c.h.cfg.Broker).Memory().Room(0)/copies, 1<<20)
@@ -38,14 +38,14 @@ func (c usersCall) readFile() ([]byte, error) {
 		_, _ = io.CopyN(io.Discard, c.call, builtin.MaxFileSize)
 		return nil, &shoal.Error{
 			ReasonCode: packets.QuotaExceeded,
-			Reason: "nothing was imported: the memory limit has no room for a file of this size; " +
+			Reason: "nothing was imported: the memory limit leaves no space for a file of this size; " +
 				"split the file, or raise the limit (limits.memory, WithMemoryLimit)",
 		}
 	}
 	return data, nil
 }
 
-// importFile begins its response when the file has been checked. A later error is in the last line.
+// importFile starts its response when the file has been checked. A later error is in the last line.
 func (c usersCall) importFile(ctx context.Context, in api.ImportRequest) (api.ImportEvent, error) {
 	data, err := c.readFile()
 	if err != nil {
@@ -100,7 +100,7 @@ func (c usersCall) export(ctx context.Context, in api.ExportRequest) (nothing, e
 	return nothing{}, err
 }
 
-// awaitUsers keeps a request without a timeout from waiting for ever on a node that does not serve.
+// awaitUsers keeps a request without a timeout from waiting forever on a node that does not serve.
 func (c usersCall) awaitUsers(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()

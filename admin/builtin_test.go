@@ -36,7 +36,7 @@ func tryBuiltinUsers(t *testing.T, s *scene) {
 	f.expect(http.StatusConflict, "POST /api/v2/user-group", `{"name":"g"}`, "exists already")
 	f.ok("GET /api/v2/user-group?name=g", "", "allow subscribe news")
 	f.ok("GET /api/v2/user-groups", "", `"g"`)
-	f.expect(http.StatusBadRequest, "POST /api/v2/users", `{"name":"a","rules":["a/#"]}`, "is no rule")
+	f.expect(http.StatusBadRequest, "POST /api/v2/users", `{"name":"a","rules":["a/#"]}`, "is not a rule")
 	ann := parse[api.UserWithPassword](t, f.ok("POST /api/v2/users",
 		`{"name":"ann","groups":["g"],"rules":["allow both a/#"],"attributes":{"k":"v"}}`))
 	p, err := users[1].Authenticate(t.Context(),

@@ -63,14 +63,20 @@ func (h *Handler) clients(ctx context.Context, _ *call, in api.ClientQuery,
 		Prefix: in.Prefix, Search: in.Search, User: in.User, Address: address, Node: in.Node,
 		State: shoal.ClientState(in.State), MinQueued: in.MinQueued, Sort: in.Sort,
 	}, shoal.Paging(in.Paging))
-	return pageOf(p, clientOf), err
+	page := pageOf(p, clientOf)
+	for i := range page.Items {
+		h.markBanned(&page.Items[i])
+	}
+	return page, err
 }
 
 func (h *Handler) client(ctx context.Context, _ *call, in api.ClientRequest,
 ) (api.ClientDetail, error) {
 	d, err := h.cfg.Broker.Client(ctx, in.ClientID,
 		shoal.ClientOptions{Payloads: in.Payloads, Ended: in.Ended})
-	return detailOf(d), err
+	detail := detailOf(d)
+	h.markBanned(&detail.Client)
+	return detail, err
 }
 
 func (h *Handler) queue(ctx context.Context, _ *call, in api.QueueQuery,
@@ -164,6 +170,12 @@ func (h *Handler) ban(ctx context.Context, _ *call, in api.BanRequest) (api.Adde
 	ban.Reason = in.Reason
 	if in.Seconds > 0 {
 		ban.Until = time.Now().Add(time.Duration(in.Seconds) * time.Second)
+	}
+	if !in.Replace {
+		ban, err = h.extended(ctx, ban)
+		if err != nil {
+			return api.AddedBan{}, err
+		}
 	}
 	return api.AddedBan{Ban: banOf(ban), Effect: effect}, h.cfg.Broker.Ban(ctx, ban)
 }

@@ -404,7 +404,11 @@ func (h *Handler) blacklist(ctx context.Context, _ *call, _ nothing) ([]string, 
 }
 
 func (h *Handler) addToBlacklist(ctx context.Context, _ *call, in comqttID) (string, error) {
-	return in.ID, h.cfg.Broker.Ban(ctx, shoal.Ban{ClientID: in.ID})
+	ban, err := h.extended(ctx, shoal.Ban{ClientID: in.ID})
+	if err != nil {
+		return "", err
+	}
+	return in.ID, h.cfg.Broker.Ban(ctx, ban)
 }
 
 func (h *Handler) removeFromBlacklist(ctx context.Context, _ *call, in comqttID) (string, error) {

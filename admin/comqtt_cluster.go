@@ -116,7 +116,7 @@ func (h *Handler) comqttClusterRoutes() {
 			return map[string]any{"node-name": v.self}, nil
 		})
 	handleCluster(h, comqtt("DELETE", "/node/{name}", "leave cluster",
-		"Let this node leave the cluster for good, and stop"), h.leave)
+		"Let this node leave the cluster permanently, and stop"), h.leave)
 	handleCluster(h, comqtt("GET", "/cluster/nodes", "", "List the nodes that are up"),
 		func(_ context.Context, v *view, _ nothing) ([]Node, error) { return v.nodes, nil })
 	for _, path := range []string{"/cluster/nodes", "/cluster/peers"} {

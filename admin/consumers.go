@@ -9,7 +9,7 @@ import (
 
 func (h *Handler) consumerRoutes() {
 	handle(h, reads("/consumers",
-		"List what waits for the bridges, message rules and subscriptions of the program"), h.consumers)
+		"List what waits for the bridges, message rules and subscriptions of the application"), h.consumers)
 	handle(h, changes("DELETE", "/consumers", "delete consumer",
 		"Delete the messages and dead letters of a bridge or subscription that no node has"),
 		h.deleteConsumer)

@@ -29,7 +29,7 @@ func tryConsumers(t *testing.T, s *scene) {
 	f.ok("GET /metrics", "", "\nshoal_sessions 0\n")
 	const id = "%24shoal%2Fbridge%2Fdb"
 	f.expect(http.StatusBadRequest, "DELETE /api/v2/client/messages?client_id="+id, "", "shoalctl consumers delete db")
-	f.expect(http.StatusBadRequest, "DELETE /api/v2/client?client_id="+id, "", "no client")
+	f.expect(http.StatusBadRequest, "DELETE /api/v2/client?client_id="+id, "", "not a client")
 	f.ok("GET /api/v2/client/messages?client_id="+id, "", `"topic":"t"`)
 	f.ok("GET /api/v2/consumers", "", `"name":"db","unused":false,"queued":1`)
 	f.expect(http.StatusBadRequest, "DELETE /api/v2/consumers?name=db", "", "in use")

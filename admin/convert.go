@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io/fs"
 	"maps"
+	"math"
 	"net/http"
 	"net/netip"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/base/ipnet"
 	"github.com/shoalmq/shoal/internal/operate/adminapi"
+	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/streams"
 	"github.com/shoalmq/shoal/tenants"
@@ -69,10 +71,12 @@ func each[From, To any](list []From, convert func(From) To) []To {
 func pageOf[From, To any](p shoal.Page[From], convert func(From) To) adminapi.Page[To] {
 	return adminapi.Page[To]{
 		Items: each(p.Items, convert), Next: p.Next,
-		Unanswered: each(p.Unanswered, func(u shoal.Unanswered) adminapi.Unanswered {
-			return adminapi.Unanswered(u)
-		}),
+		Unanswered: unansweredOf(p.Unanswered),
 	}
+}
+
+func unansweredOf[U shoal.Unanswered | inventory.Unanswered](nodes []U) []adminapi.Unanswered {
+	return each(nodes, func(u U) adminapi.Unanswered { return adminapi.Unanswered(u) })
 }
 
 // parseNetwork parses an IP address or a network. It returns the zero value for "".
@@ -114,13 +118,18 @@ func detailOf(c shoal.ClientDetail) adminapi.ClientDetail {
 		Client: clientOf(c.Client), Connection: (*adminapi.Connection)(c.Connection),
 		DisconnectReason: c.DisconnectReason, ExpiresAt: c.ExpiresAt,
 		Subscribed: each(c.Subscribed, subscriptionOf), Drops: each(c.Drops, dropOf),
-		QueueLimit: c.QueueLimit, QueueBytesLimit: c.QueueBytesLimit,
 		OldestAge: c.OldestAge.Seconds(), WillDelay: c.WillDelay.Seconds(),
 		Refused: each(c.Refused, func(r shoal.RefusedSubscription) adminapi.Refusal {
 			return adminapi.Refusal{
 				Filter: r.TopicFilter, ReasonCode: int(r.ReasonCode), Reason: r.Reason, At: r.At,
 			}
 		}),
+	}
+	if c.QueueLimit < math.MaxInt32 {
+		d.QueueLimit = c.QueueLimit
+	}
+	if c.QueueBytesLimit < math.MaxInt/4 { // the broker's values for no limit
+		d.QueueBytesLimit = c.QueueBytesLimit
 	}
 	if n := d.Connection; n != nil {
 		_, n.MountPoint = shoal.SplitTenant(n.MountPoint)
@@ -167,7 +176,7 @@ func groupOf(g shoal.SharedGroup) adminapi.Group {
 func messageOf(m shoal.MessageInfo) adminapi.Message {
 	converted := adminapi.Message{
 		Topic: m.TopicName, QoS: int(m.QoS), Retain: m.Retain, Publisher: m.Publisher, Size: m.Size,
-		ExpiresAt: m.ExpiresAt, Age: m.Age.Seconds(), AgeIsMinimum: m.AgeIsMinimum,
+		User: m.User, ExpiresAt: m.ExpiresAt, Age: m.Age.Seconds(), AgeIsMinimum: m.AgeIsMinimum,
 		Payload: adminapi.PayloadOf(m.Payload, m.Size),
 	}
 	if p := m.Properties; p != nil {

@@ -100,7 +100,7 @@ func (h *Handler) countDeadLetters(ctx context.Context, _ *call, in api.DeadLett
 }
 
 // resendDeadLetters refuses the letters of a disabled rule. They would become dead letters again at
-// once, and lose the reason that the operator needs to mend the rule.
+// once, and lose the reason that the operator needs to fix the rule.
 func (h *Handler) resendDeadLetters(ctx context.Context, q shoal.DeadLetterQuery) (int, error) {
 	if q.Bridge != inventory.RulesService || h.cfg.Rules == nil {
 		return h.cfg.Broker.ResendDeadLetters(ctx, q)

@@ -19,7 +19,7 @@ import (
 	"github.com/shoalmq/shoal/internal/operate/adminapi"
 )
 
-// sink is a bridge to a system that refuses the payloads "bad KIND" until it is mended.
+// sink is a bridge to a system that refuses the payloads "bad KIND" until it is fixed.
 type sink struct {
 	away   atomic.Bool // the bridge reports a problem, and waits
 	hangs  atomic.Bool // the bridge only waits
@@ -145,7 +145,10 @@ func TestBridgeThatCannotDeliverIsAProblem(t *testing.T) {
 		require.NotContains(t, f.ok("GET /api/v2/bridges", "", `"oldest_age":40`, `"problem":`),
 			"hunter2")
 		f.ok("GET /metrics", "", `shoal_bridge_problem{bridge="db"} 1`, "shoal_ready 1",
-			`shoal_bridge_oldest_age_seconds{bridge="db"} 40`)
+			`shoal_bridge_oldest_age_seconds{bridge="db"} 40`,
+			`shoal_bridge_queue_messages{bridge="db",queue=""} 3`,
+			`shoal_bridge_queue_oldest_age_seconds{bridge="db",queue=""} 40`,
+			`shoal_bridge_queue_dropped_total{bridge="db",queue=""} 0`)
 		f.ok("GET /readyz", "")
 
 		k.away.Store(false)
@@ -202,6 +205,23 @@ func TestManyDeadLettersAreAProblem(t *testing.T) {
 		f.ok("POST /api/v2/dead-letters/resend", `{"bridge":"db","all":true}`, `"count":36`)
 		time.Sleep(5 * time.Second)
 		f.ok(getStatus, "", healthy)
+	})
+}
+
+// Without a token, no part of a problem is shown, whatever punctuation the payload has.
+func TestProblemsShowNoPayloadWithoutAToken(t *testing.T) {
+	withSink(t, func(t *testing.T, _ *sink, b *shoal.Broker, f *face) {
+		for range 12 {
+			feed(t, b, 1, `bad secret): secret: "secret" (secret`)
+		}
+		f.ok(getStatus, "", degraded, "secret): secret")
+		for _, request := range []string{
+			getStatus, "GET /api/v2/history", "GET /metrics", "GET /readyz", "GET /livez",
+		} {
+			w := f.send("", request, "")
+			require.Equal(t, http.StatusOK, w.Code, request)
+			require.NotContains(t, w.Body.String(), "secret", request)
+		}
 	})
 }
 

@@ -16,7 +16,7 @@ func (h *Handler) delayedRoutes() {
 }
 
 var errNoDelays = failf(http.StatusNotImplemented, "delayed publishing is off; the server's key "+
-	"is delayed.enabled, and a program sets admin.Config.Delayed")
+	"is delayed.enabled, and an application sets admin.Config.Delayed")
 
 func (h *Handler) delayed(ctx context.Context, _ *call, in api.DelayedQuery,
 ) (none api.Page[api.DelayedMessage], _ error) {
@@ -28,7 +28,7 @@ func (h *Handler) delayed(ctx context.Context, _ *call, in api.DelayedQuery,
 		m := &d.Message
 		item := api.DelayedMessage{
 			ID: d.ID, Due: d.Due.UTC(), Key: d.Key, Topic: m.TopicName, QoS: int(m.QoS),
-			Retain: m.Retain, Publisher: m.Publisher, Size: len(m.Payload),
+			Retain: m.Retain, Publisher: m.Publisher, User: m.User, Size: len(m.Payload),
 		}
 		if in.Payloads {
 			item.Payload = api.PayloadOf(m.Payload[:min(item.Size, maxPayload)], item.Size)

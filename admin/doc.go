@@ -1,5 +1,5 @@
-// Package admin has an [http.Handler] for those who operate a broker: health checks, metrics for
-// Prometheus, an HTTP API and a dashboard.
+// Package admin provides an [http.Handler] for operators: health checks, metrics for Prometheus, an
+// HTTP API and a dashboard.
 //
 //	h, err := admin.New(admin.Config{Broker: b, Tokens: []admin.Token{
 //		{Name: "anna", Role: admin.RoleOperate, Secret: secret},
@@ -20,12 +20,13 @@
 //
 // # Access
 //
-// Everyone may use /livez and /readyz. Whatever reads needs [RoleRead], and whatever changes
-// something [RoleOperate], by a token ("Authorization: Bearer …") or by a user name and password.
-// Changes are logged to Config.Logger with who has requested them.
+// Everyone may use /livez and /readyz. Requests that read need [RoleRead], and requests that change
+// something need [RoleOperate]. A caller gets its role from a token ("Authorization: Bearer …") or
+// from a user name and password. Changes are logged to Config.Logger together with who requested
+// them.
 //
 // If neither Config.Token nor Config.User is set, clients on the same machine get health and
-// figures without credentials, but no lists; see also Config.OpenComqttLists. They must use a
+// metrics without credentials, but no lists; see also Config.OpenComqttLists. They must use a
 // loopback address as the host name, so that web pages from elsewhere cannot send requests through
 // a local browser.
 //
@@ -34,7 +35,7 @@
 //
 // Changes from web pages of other origins are refused, and there is no CORS. Below /api/v2, a wrong
 // token gets 401 even where none is needed. After 10 failed attempts within a minute, an address
-// gets 429 for the rest of that minute. Right tokens of 26 characters or more still work, so that
+// gets 429 for the rest of that minute. Valid tokens of 26 characters or more still work, so that
 // nobody behind the same proxy can lock the operator out.
 //
 // # Lists
@@ -43,38 +44,40 @@
 // not answered within a second. A search, other than by prefix, reads for up to two seconds, so its
 // page may be short. A sorted page examines all sessions for up to ten seconds, and a rate is
 // measured since the previous one. Above 5,000 packets per second, long listings pause to leave the
-// processors to the clients. A payload is payload if it is UTF-8, and otherwise payload_base64.
+// processors to the clients. A payload is returned in the field payload if it is valid UTF-8, and
+// otherwise in payload_base64.
 //
 // # Errors and limits
 //
 // An error is {"error": "…"}, with one of these statuses:
 //
 //	400, 413  a mistake in the request; its body is too large
-//	401, 403  no valid credentials; too small a role, or another site
+//	401, 403  no valid credentials; insufficient role, or another site
 //	404, 405  no such path or item; the path has other methods
 //	409       the item exists or has another version, or its state does not allow that
 //	422       the broker refuses it, as for an access rule or a quota
 //	429       too many failed attempts, or too many long requests
 //	501       not possible with this program
-//	503, 504  this node does not serve; another did not answer, and the change may have happened
+//	503, 504  this node is not serving; another did not answer, and the change may have happened
 //
 // A JSON body may have 1 MiB. A page has 100 items by default, and at most 1,000. A response has
-// the first 64 KiB of a payload. A request may take 30 s, and a trace, a watch or a drain an hour.
-// A backup, a restore and the deletion of retained messages take as long as they need. Each node
-// allows 16 watches and 16 traces for each role, and 16 other long requests. The role read gets 2
-// traces.
+// the first 64 KiB of a payload. A request may take 30 s, and a trace, a watch or a drain may take
+// an hour. A backup, a restore and the deletion of retained messages take as long as they need.
+// Each node allows 16 watches and 16 traces for each role, and 16 other long requests. The role
+// read gets 2 traces.
 //
-// # On a node that does not serve
+// # On a node that is not serving
 //
 // A node that is starting or cut off waits 5 s, and then answers 503 with the reason. Requests for
 // users, tenants, rules, bans, delayed messages and backups may wait for their whole time limit.
 // Only these paths work on such a node:
 //
-//   - With what this node and those that it reaches know of themselves: /status, /history,
-//     /listeners, /bridges, /settings, /trace, /node/drain, GET of /topic-metrics, GET and DELETE
-//     of /rebalance, /api/v1/cluster/nodes, /api/v1/cluster/peers and /api/v1/cluster/stat/…
-//   - With the sessions of these nodes, although others may have taken them over: GET of /clients,
-//     /client, /client/messages, /subscriptions, /filters, /groups, /explain,
+//   - Answered from the local state of this node and of the nodes that it can reach: /status,
+//     /history, /listeners, /bridges, /settings, /trace, /node/drain, GET of /topic-metrics, GET
+//     and DELETE of /rebalance, /api/v1/cluster/nodes, /api/v1/cluster/peers and
+//     /api/v1/cluster/stat/…
+//   - Answered from the sessions on these nodes, although other nodes may have taken them over: GET
+//     of /clients, /client, /client/messages, /subscriptions, /filters, /groups, /explain,
 //     /api/v1/mqtt/clients/…, /api/v1/mqtt/subscriptions, /api/v1/mqtt/topics,
 //     /api/v1/cluster/clients/… and /api/v1/cluster/subscriptions
 //   - For this node alone: /livez, /metrics, /openapi.json, /actions, /caller, /rules/try,

@@ -28,10 +28,8 @@ func (h *Handler) inventoryRoutes() {
 func inventories[T any](ctx context.Context, h *Handler) ([]inventory.Node, api.Page[T], error) {
 	nodes, silent, err := inventory.Of(h.cfg.Broker).Inventories(ctx)
 	return nodes, api.Page[T]{
-		Items: []T{},
-		Unanswered: each(silent, func(u inventory.Unanswered) api.Unanswered {
-			return api.Unanswered(u)
-		}),
+		Items:      []T{},
+		Unanswered: unansweredOf(silent),
 	}, err
 }
 
@@ -64,6 +62,7 @@ func (h *Handler) bridges(ctx context.Context, _ *call, _ nothing) (api.Page[api
 				ProblemSince: b.ProblemSince, OldestAge: b.OldestAge.Seconds(),
 				SetAside:    b.SetAside,
 				DeadLetters: b.DeadLetters, DeadLetterBytes: b.DeadLetterBytes,
+				Queues: each(b.Queues, bridgeQueueOf),
 			})
 		}
 	}
@@ -71,6 +70,13 @@ func (h *Handler) bridges(ctx context.Context, _ *call, _ nothing) (api.Page[api
 		return strings.Compare(a.Name, b.Name)
 	})
 	return page, err
+}
+
+func bridgeQueueOf(q inventory.BridgeQueue) api.BridgeQueue {
+	return api.BridgeQueue{
+		Name: q.Name, Queued: q.Queued, QueuedBytes: q.QueuedBytes,
+		OldestAge: q.OldestAge.Seconds(), Dropped: q.Dropped, Replaced: q.Replaced,
+	}
 }
 
 func (h *Handler) settings(ctx context.Context, _ *call, in api.SettingsQuery,

@@ -19,7 +19,7 @@ import (
 	"github.com/shoalmq/shoal/internal/operate/adminapi"
 )
 
-// retrying is a bridge whose other system is away.
+// retrying is a bridge whose other system is unavailable.
 type retrying struct{ warned chan struct{} }
 
 func (retrying) Name() string           { return "out" }
@@ -47,6 +47,7 @@ func tryInventory(t *testing.T, s *scene) {
 	<-bridge.warned
 	s.ok("POST /api/v2/publish", `{"topic":"t","qos":1}`)
 	require.NotContains(t, s.ok("GET /api/v2/bridges", "", `"state":"running"`, `"queued":1`,
+		`"queues":[{"name":"","queued":1,`,
 		`it is away: Post \"https://xxxxx@example.org/xxxxx\": refused`), "hunter2")
 
 	s.c.Pause(1)

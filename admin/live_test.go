@@ -10,7 +10,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/admin"
-	"github.com/shoalmq/shoal/internal/base/advice"
+	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/storage/memory"
 )
 
@@ -21,13 +21,13 @@ type failingStore struct {
 }
 
 func (s failingStore) Commit(context.Context, []shoal.Op) error {
-	return &advice.Error{Err: errors.New("failed"), Text: s.text}
+	return &errs.AdviceError{Err: errors.New("failed"), Text: s.text}
 }
 
 func TestLivezFailsOnlyIfARestartHelps(t *testing.T) {
 	for text, want := range map[string]int{
-		"check the disk":                       http.StatusOK,
-		"it has failed" + advice.RestartBroker: http.StatusServiceUnavailable,
+		"check the disk":                     http.StatusOK,
+		"it has failed" + errs.RestartBroker: http.StatusServiceUnavailable,
 	} {
 		b, err := shoal.New(shoal.WithAnonymous(), shoal.WithStorage(failingStore{memory.New(), text}))
 		require.NoError(t, err)

@@ -46,8 +46,7 @@ func TestLookingDisturbsNobody(t *testing.T) {
 			w, r := httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, "GET", api.Prefix+path, nil)
 			bearer(secrets[role])(r)
 			requests.Go(func() { h.ServeHTTP(slowReader{w}, r) })
-			time.Sleep(time.Second)
-			synctest.Wait()
+			synctest.Sleep(time.Second)
 			return w
 		}
 		watch := start(admin.RoleRead, "/watch?filter=t")

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -76,19 +77,20 @@ func (h *Handler) deleteRetained(ctx context.Context, _ *call, in api.FilterRef,
 	return api.Count{Count: n}, err
 }
 
-func (h *Handler) publish(ctx context.Context, _ *call, in api.PublishRequest) (nothing, error) {
+func (h *Handler) publish(ctx context.Context, _ *call, in api.PublishRequest,
+) (out api.Published, _ error) {
 	if in.UTF8 != "" && len(in.Binary) > 0 {
-		return nothing{}, badRequestf("give payload or payload_base64, not both")
+		return out, badRequestf("give payload or payload_base64, not both")
 	}
 	if in.QoS > 2 {
-		return nothing{}, badRequestf("qos is %d; it must be 0, 1 or 2", in.QoS)
+		return out, badRequestf("qos is %d; it must be 0, 1 or 2", in.QoS)
 	}
 	if err := topics.ValidateName(in.Topic); err != nil {
-		return nothing{}, badRequestf("topic: %v", err)
+		return out, badRequestf("topic: %v", err)
 	}
 	if in.ResponseTopic != "" {
 		if err := topics.ValidateName(in.ResponseTopic); err != nil { // [MQTT-3.3.2-14]
-			return nothing{}, badRequestf("response_topic: %v", err)
+			return out, badRequestf("response_topic: %v", err)
 		}
 	}
 	texts := []string{in.ContentType}
@@ -96,9 +98,13 @@ func (h *Handler) publish(ctx context.Context, _ *call, in api.PublishRequest) (
 		texts = append(texts, u.Name, u.Value)
 	}
 	if err := checkTexts("a property", texts...); err != nil {
-		return nothing{}, err
+		return out, err
 	}
-	return nothing{}, h.cfg.Broker.Publish(ctx, shoal.Message{
+	if in.Retain && len(in.Data()) == 0 { // [MQTT-3.3.1-6]
+		retained, err := h.cfg.Broker.Retained(in.Topic)
+		out.DeletedRetained = err == nil && len(retained) > 0
+	}
+	return out, h.cfg.Broker.Publish(ctx, shoal.Message{
 		TopicName: in.Topic, Payload: in.Data(), QoS: packets.QoS(in.QoS), Retain: in.Retain,
 		Properties: packets.Properties{
 			MessageExpiryInterval: optional(in.Expiry), ContentType: optional(in.ContentType),
@@ -140,8 +146,24 @@ func (h *Handler) explain(ctx context.Context, _ *call, in api.ExplainRequest,
 		return api.Explanation{}, err
 	}
 	explanation := explanationOf(e)
+	explanation.Lost = lostText(e.Drops)
 	explanation.Takers = h.takers(ctx, in.Topic)
 	return explanation, nil
+}
+
+// lossReasons explains the reasons whose names leave open what has happened.
+var lossReasons = map[shoal.DropReason]string{
+	shoal.DropExpired:      "expired",
+	shoal.DropSessionEnded: "discarded with an earlier session, as by Clean Start",
+	shoal.DropOffline:      "published with QoS 0 while the client was offline",
+}
+
+// lostText sums up the dropped messages of a client. It is "" if there are none.
+func lostText(drops []shoal.DropCount) string {
+	return strings.Join(each(drops, func(d shoal.DropCount) string {
+		why := cmp.Or(lossReasons[d.Reason], "dropped as "+string(d.Reason))
+		return fmt.Sprintf("%d %s", d.Count, why)
+	}), "; ")
 }
 
 func (h *Handler) trace(ctx context.Context, c *call, in api.TraceRequest,
@@ -188,7 +210,7 @@ func (h *Handler) watch(ctx context.Context, c *call, in api.WatchRequest,
 		return messageOf(shoal.MessageInfo{
 			TopicName: m.TopicName, QoS: m.QoS, Retain: m.Retain, Publisher: m.Publisher,
 			Size: len(m.Payload), Payload: m.Payload[:min(len(m.Payload), maxPayload)],
-			Properties: &m.Properties,
+			User: m.User, Properties: &m.Properties,
 		})
 	})
 }

@@ -12,15 +12,8 @@ import (
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 )
 
-// alarmingDrops are the reasons in the alert rules. Their series begin at 0, because rate() does
-// not see the first value of a series as an increase.
-var alarmingDrops = []shoal.DropReason{
-	shoal.DropQueueFull, shoal.DropSlowConsumer, shoal.DropPeerQueueFull, shoal.DropBrokerFull,
-	shoal.DropMemory, shoal.DropStoreAway, shoal.DropBacklogFull, shoal.DropDeadLettersFull,
-}
-
-// NewCollector returns the metrics of a broker for a registry of the program, which then needs no
-// [Handler]. They are the metrics of /metrics whose names begin with shoal_.
+// NewCollector returns the metrics of a broker for a registry of the application, which then needs
+// no [Handler]. They are the metrics of /metrics whose names start with shoal_.
 func NewCollector(b *shoal.Broker) (prometheus.Collector, error) {
 	h, err := New(Config{Broker: b, NoPage: true})
 	if err != nil {
@@ -32,7 +25,7 @@ func NewCollector(b *shoal.Broker) (prometheus.Collector, error) {
 // collector gets the metrics from the broker when Prometheus requests them.
 type collector struct {
 	h *Handler
-	// withComqtt adds the names of comqtt. They have no prefix, and may be those of a program.
+	// withComqtt adds the names of comqtt. They have no prefix, and may be those of an application.
 	withComqtt bool
 }
 
@@ -125,8 +118,10 @@ func (c *collector) Collect(to chan<- prometheus.Metric) {
 	emit(counter, "shoal_drop_events_lost_total", "Events of drops that no observer was told of.",
 		float64(m.DropEventsLost))
 	dropped := make(map[shoal.DropReason]uint64)
-	for _, reason := range alarmingDrops {
-		dropped[reason] = 0
+	for reason, info := range metrics.Drops {
+		if info.Alerts {
+			dropped[shoal.DropReason(reason)] = 0
+		}
 	}
 	maps.Copy(dropped, m.Dropped)
 	for reason, n := range dropped {
@@ -174,13 +169,13 @@ func (c *collector) Collect(to chan<- prometheus.Metric) {
 	}
 }
 
-// collectSubscriptions emits the state of the program's subscriptions with a Name on this node.
+// collectSubscriptions emits the state of the application's durable subscriptions on this node.
 func (c *collector) collectSubscriptions(emit emitter) {
 	const label = "subscription"
 	source := inventory.Of(c.h.cfg.Broker)
 	for _, q := range source.NamedQueues() {
 		emit(prometheus.GaugeValue, "shoal_subscription_queued",
-			"Messages that wait for a subscription of the program.", float64(q.Messages), label, q.Name)
+			"Messages that wait for a subscription of the application.", float64(q.Messages), label, q.Name)
 		emit(prometheus.GaugeValue, "shoal_subscription_oldest_age_seconds",
 			"How long the oldest of these messages has waited.", q.OldestAge.Seconds(), label, q.Name)
 	}
@@ -243,9 +238,30 @@ func (c *collector) collectBridges(emit emitter) {
 			br.Published)
 		counter("shoal_bridge_failed_total", "Messages of the bridge that were not accepted.",
 			br.Failed)
-		counter("shoal_bridge_restarts_total", "How often the bridge began again after an error.",
+		counter("shoal_bridge_restarts_total", "How often the bridge started again after an error.",
 			br.Restarts)
+		for _, q := range br.Queues {
+			collectBridgeQueue(emit, br.Name, q)
+		}
 	}
+}
+
+// collectBridgeQueue emits the state of one queue of a bridge. The main queue has no name, which
+// Prometheus takes for a missing label.
+func collectBridgeQueue(emit emitter, bridge string, q shoal.BridgeQueue) {
+	const counter, gauge = prometheus.CounterValue, prometheus.GaugeValue
+	labels := []string{"bridge", bridge, "queue", q.Name}
+	emit(gauge, "shoal_bridge_queue_messages",
+		"Messages in one queue of a bridge, if it is here.", float64(q.Queued), labels...)
+	emit(gauge, "shoal_bridge_queue_bytes",
+		"Their size, as it counts against the queue's limit.", float64(q.QueuedBytes), labels...)
+	emit(gauge, "shoal_bridge_queue_oldest_age_seconds",
+		"Time since the oldest of these has arrived; 0 if there is none.", q.OldestAge.Seconds(),
+		labels...)
+	emit(counter, "shoal_bridge_queue_dropped_total",
+		"Messages that had no space in the queue, or became too old.", float64(q.Dropped), labels...)
+	emit(counter, "shoal_bridge_queue_replaced_total",
+		"Messages that a later one of their topic has replaced.", float64(q.Replaced), labels...)
 }
 
 // comqtt emits the metrics that comqtt also has, with its names.

@@ -10,7 +10,7 @@ import (
 func (h *Handler) rebalanceRoutes() {
 	b := h.cfg.Broker
 	handle(h, changes("POST", "/rebalance", "rebalance",
-		"Begin to even out the clients of the nodes, or only plan that"),
+		"Start to even out the clients of the nodes, or only plan that"),
 		func(ctx context.Context, _ *call, in api.RebalanceRequest) (api.Rebalance, error) {
 			return rebalanceOf(b.Rebalance(ctx,
 				shoal.RebalanceOptions{Rate: int(min(in.Rate, 1<<30)), DryRun: in.DryRun}))

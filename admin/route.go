@@ -115,7 +115,7 @@ func handle[In, Out any](h *Handler, rt route, fn func(context.Context, *call, I
 }
 
 // limited calls fn with a timeout, or as one of the long requests. These are logged when they
-// begin, because the process may end before they do.
+// start, because the process may end before they do.
 func (h *Handler) limited(c *call, in any, fn func(context.Context) error) error {
 	if !c.route.long {
 		ctx, cancel := context.WithTimeout(c.r.Context(), requestTimeout)

@@ -53,7 +53,7 @@ func (h *Handler) ruleRoutes() {
 		})
 }
 
-// withRules refuses a request if the program has no rules.
+// withRules refuses a request if the application has no rules.
 func withRules[In, Out any](h *Handler,
 	fn func(context.Context, *call, RuleEngine, In) (Out, error),
 ) func(context.Context, *call, In) (Out, error) {
@@ -92,7 +92,7 @@ func tryRule(_ context.Context, _ *call, e RuleEngine, in api.Try[spec.Rule],
 	}
 	return try(&shoal.Message{
 		TopicName: in.Topic, Payload: in.Data(), QoS: packets.QoS(in.QoS), Retain: in.Retain,
-		Publisher: in.Publisher, Properties: packets.Properties{
+		Publisher: in.Publisher, User: in.User, Properties: packets.Properties{
 			ContentType: optional(in.ContentType), ResponseTopic: optional(in.ResponseTopic),
 			CorrelationData: in.CorrelationData,
 			UserProperties: each(in.UserProperties, func(u api.UserProperty) packets.UserProperty {

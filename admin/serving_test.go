@@ -31,7 +31,7 @@ import (
 	"github.com/shoalmq/shoal/bridge/rules"
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/hook/delayed"
-	"github.com/shoalmq/shoal/internal/transport/pipe"
+	"github.com/shoalmq/shoal/internal/transport/wire"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/tenants"
 )
@@ -220,7 +220,7 @@ func TestLocalMethodsAndRoutesAreDocumented(t *testing.T) {
 	}
 	page, err := os.ReadFile("doc.go")
 	require.NoError(t, err)
-	_, section, _ := strings.Cut(string(page), "// # On a node that does not serve\n")
+	_, section, _ := strings.Cut(string(page), "// # On a node that is not serving\n")
 	section, _, _ = strings.Cut(section, "\n// # ")
 	named := strings.Fields(strings.ReplaceAll(section, ",", " "))
 	for _, line := range linesOf(localRoutes) {
@@ -504,7 +504,7 @@ func (n *nodeUnderTest) argument(ctx context.Context, method string, p any) any 
 	case *net.Addr:
 		return new(net.TCPAddr)
 	case *net.Conn:
-		client, server := pipe.New("test")
+		client, server := wire.Pipe("test")
 		_ = client.Close()
 		return server
 	case *net.Listener:

@@ -13,9 +13,9 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/setting"
-	"github.com/shoalmq/shoal/internal/broker/streamname"
 	api "github.com/shoalmq/shoal/internal/operate/adminapi"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
+	"github.com/shoalmq/shoal/internal/state/naming"
 	"github.com/shoalmq/shoal/streams"
 )
 
@@ -43,22 +43,20 @@ func (h *Handler) listStreams(ctx context.Context, _ *call, in api.Paging,
 	if err := inventory.Of(h.cfg.Broker).AwaitCurrent(ctx); err != nil {
 		return none, err
 	}
-	histories, err := inventory.Of(h.cfg.Broker).HistoriesPage(ctx, streamname.SessionPrefix,
+	histories, err := inventory.Of(h.cfg.Broker).HistoriesPage(ctx, naming.StreamPrefix,
 		in.Cursor, in.Limit)
 	if err != nil {
 		return none, err
 	}
 	page := api.Page[api.Stream]{
 		Items: each(histories.Items, func(s inventory.History) api.Stream {
-			name, tenant, _ := streamname.SplitSession(s.ClientID)
+			name, tenant, _ := naming.SplitStreamID(s.ClientID)
 			return api.Stream{
 				Name: name, Tenant: tenant, Node: s.Node, Bytes: int64(s.Bytes), Removed: true,
 			}
 		}),
-		Next: histories.Next,
-		Unanswered: each(histories.Unanswered, func(u inventory.Unanswered) api.Unanswered {
-			return api.Unanswered(u)
-		}),
+		Next:       histories.Next,
+		Unanswered: unansweredOf(histories.Unanswered),
 	}
 	for i := range page.Items {
 		if err := h.describeStream(ctx, &page.Items[i]); err != nil {
@@ -94,7 +92,7 @@ func (h *Handler) deleteStream(ctx context.Context, _ *call, in api.StreamRef,
 }
 
 var errNoStreams = failf(http.StatusNotFound, "there is no stream; the server's key is streams, "+
-	"and a program uses package streams")
+	"and an application uses package streams")
 
 // A page of messages has at most so many, and ends after the one that reaches the bytes.
 const (
@@ -140,7 +138,7 @@ func streamQuery(in *api.StreamQuery) (q streams.Query, err error) {
 		q = streams.Query{Filter: in.Filter}
 		q.From, err = strconv.ParseUint(in.Cursor, 10, 64)
 		if err != nil {
-			return q, badRequestf("the cursor is damaged; begin without one")
+			return q, badRequestf("the cursor is damaged; start without one")
 		}
 	case durationErr == nil:
 		q.Since = time.Now().Add(-ago)
@@ -157,7 +155,7 @@ func streamQuery(in *api.StreamQuery) (q streams.Query, err error) {
 func streamMessageOf(m *streams.Message, payloads bool) api.StreamMessage {
 	info := shoal.MessageInfo{
 		TopicName: m.TopicName, QoS: m.QoS, Publisher: m.Publisher, Size: len(m.Payload),
-		Age: max(0, time.Since(m.Time())),
+		User: m.User, Age: max(0, time.Since(m.Time())),
 	}
 	if seconds, ok := m.Properties.MessageExpiryInterval.Get(); ok {
 		info.ExpiresAt = time.Now().Add(time.Duration(seconds) * time.Second).UTC()
@@ -166,7 +164,10 @@ func streamMessageOf(m *streams.Message, payloads bool) api.StreamMessage {
 		info.Payload = m.Payload[:min(info.Size, maxPayload)]
 		info.Properties = &m.Properties
 	}
-	return api.StreamMessage{Position: m.Position, Time: m.Time().UTC(), Message: messageOf(info)}
+	return api.StreamMessage{
+		Position: m.Position, Time: m.Time().UTC(), Created: m.Created().UTC(),
+		Message: messageOf(info),
+	}
 }
 
 // collectStreams emits the state of the streams on this node.

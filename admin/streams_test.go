@@ -43,6 +43,7 @@ func tryHistories(t *testing.T, s *scene) {
 
 	const read = "GET /api/v2/streams/messages?stream=readings"
 	require.NotContains(t, f.ok(read+"&since=1h", "", fmt.Sprint(`"position":`, listed.First+4)), "value")
+	require.NotContains(t, f.ok(fmt.Sprint(read, "&payloads=true&from=", listed.First+4), "", "value 4"), "value 3")
 	page := parse[adminapi.Page[adminapi.StreamMessage]](t,
 		f.ok(read+"&filter=devices/0&last=2&limit=1&payloads=true", "", "value 2"))
 	require.NotContains(t, f.ok(read+"&filter=devices/0&last=2&payloads=true&cursor="+page.Next, "", "value 4"),

@@ -63,9 +63,7 @@ func (h *Handler) tenant(ctx context.Context, in api.TenantRef) (api.Tenant, err
 	t, err := h.cfg.Tenants.Get(ctx, in.Name)
 	out := tenantOf(t)
 	if silent, ok := errors.AsType[*shoal.UnansweredError](err); ok && t.Name != "" {
-		out.Unanswered = each(silent.Nodes, func(u shoal.Unanswered) api.Unanswered {
-			return api.Unanswered(u)
-		})
+		out.Unanswered = unansweredOf(silent.Nodes)
 		return out, nil
 	}
 	return out, err

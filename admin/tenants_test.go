@@ -69,9 +69,9 @@ func tryTenants(t *testing.T, s *scene) {
 	first := parse[adminapi.Page[adminapi.Tenant]](t, f.ok("GET /api/v2/tenants?limit=1", "", `"name":"acme"`))
 	require.NotContains(t, f.ok("GET /api/v2/tenants?cursor="+first.Next, "", `"name":"acme 2"`), `"next"`)
 	f.ok("GET /api/v2/tenants?prefix=b", "", `"items":[]`)
-	f.expect(http.StatusBadRequest, "POST /api/v2/tenant", `{"name":"a/b"}`, "no name of a tenant")
+	f.expect(http.StatusBadRequest, "POST /api/v2/tenant", `{"name":"a/b"}`, "not a valid tenant name")
 	f.expect(http.StatusBadRequest, "POST /api/v2/tenant", `{"name":"acme","sessions":-2}`, "limit of sessions")
-	f.expect(http.StatusBadRequest, "GET /api/v2/clients?tenant=acme/pump", "", "no name of a tenant")
+	f.expect(http.StatusBadRequest, "GET /api/v2/clients?tenant=acme/pump", "", "not a valid tenant name")
 	for _, line := range []string{"GET /api/v2/tenant?name=Acme", "DELETE /api/v2/tenant?name=Acme"} {
 		f.expect(http.StatusNotFound, line, "", "no such tenant")
 	}

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/shoalmq/shoal/internal/base/typo"
+	"github.com/shoalmq/shoal/internal/base/textfile"
 	"github.com/shoalmq/shoal/topics"
 )
 
@@ -19,8 +19,8 @@ type UserStore interface {
 	Users(ctx context.Context) (map[string]bool, error)
 	// AddUser stores a new user with a hash of the password.
 	AddUser(ctx context.Context, name, password string, allow bool) error
-	// ChangeUser keeps the password if it is empty, and what allow was if it is nil. It returns
-	// whether the user may connect now.
+	// ChangeUser keeps the password if it is empty, and keeps the previous value of allow if that
+	// is nil. It returns whether the user may connect now.
 	ChangeUser(ctx context.Context, name, password string, allow *bool) (bool, error)
 	// DeleteUser deletes a user and its rules.
 	DeleteUser(ctx context.Context, name string) error
@@ -158,7 +158,7 @@ func setRule(ctx context.Context, s UserStore, in setRuleRequest) (comqttRule, e
 		return comqttRule{}, badRequestf("topic: %v", err)
 	}
 	rule := comqttRule{Topic: in.Topic, Access: *in.Access}
-	if err := typo.InFilter(rule.Topic, rule.Access != 3); err != nil {
+	if err := textfile.TypoInFilter(rule.Topic, rule.Access != 3); err != nil {
 		rule.Note = err.Error()
 	}
 	return rule, s.SetRule(ctx, in.Name, rule.Topic, rule.Access)

@@ -20,20 +20,20 @@ import (
 // authentication.
 //
 // A user counts as deleted if one member that is a [shoal.UserChecker] says so. A member is not
-// asked if it has ever given a client another name than the combination did, because its users
-// have other names. Before the first login, only the first member is asked.
+// asked if it has ever given a client a different name than the combination did, because its user
+// names are then not comparable. Before the first login, only the first member is asked.
 //
 // If there are no members, or one of them is nil, All returns nil, and shoal.New returns an
 // error.
 //
-// An absent client's user is found if all members are a [shoal.PrincipalFinder] that finds it.
+// An offline client's user is found if all members are a [shoal.PrincipalFinder] that finds it.
 func All(a ...shoal.Authenticator) shoal.Authenticator {
 	return combine(&all{members: a, links: linksOf(a), renames: make([]atomic.Bool, len(a))}, a)
 }
 
-// Authorized returns an Authenticator with which a authenticates clients, and z decides what they
-// may publish and subscribe to. If a is also an Authorizer, it is called before z, and both can
-// refuse.
+// Authorized returns an Authenticator in which the argument a authenticates clients, and z decides
+// what they may publish and subscribe to. If a is also an Authorizer, it is called before z, and
+// both can refuse.
 func Authorized(a shoal.Authenticator, z shoal.Authorizer) shoal.Authenticator {
 	if a == nil || z == nil {
 		return nil

@@ -1,14 +1,14 @@
 package auth
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/base/errs"
-	"github.com/shoalmq/shoal/internal/broker/recheck"
-	"github.com/shoalmq/shoal/internal/broker/sharerules"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -39,6 +39,14 @@ func Principals(p *shoal.Principal) []*shoal.Principal {
 type findings struct {
 	by      *members
 	members []*shoal.Principal
+	name    string // of the combined Principal
+}
+
+// IsUnverified tells the broker whether no member has checked the name of the client.
+func (f *findings) IsUnverified() bool {
+	return !slices.ContainsFunc(f.members, func(p *shoal.Principal) bool {
+		return p != nil && p.Name == f.name && !access.IsUnverified(p.Data)
+	})
 }
 
 func of(p *shoal.Principal) (f *findings, ok bool) {
@@ -49,17 +57,17 @@ func of(p *shoal.Principal) (f *findings, ok bool) {
 }
 
 // links is embedded in a combination, so that the broker finds the sources among its members.
-type links = recheck.Handle
+type links = access.LinkHandle
 
 func linksOf(all []shoal.Authenticator) links {
-	var found []*recheck.Link
+	var found []*access.Link
 	for _, a := range all {
 		if p, ok := a.(permissions); ok {
-			found = append(found, recheck.LinksOf(p.Authorizer)...)
+			found = append(found, access.LinksOf(p.Authorizer)...)
 		}
-		found = append(found, recheck.LinksOf(a)...)
+		found = append(found, access.LinksOf(a)...)
 	}
-	return recheck.NewHandle(found...)
+	return access.NewLinkHandle(found...)
 }
 
 // members are the authenticators that were combined.
@@ -78,7 +86,7 @@ func (m *members) findings(p *shoal.Principal) []*shoal.Principal {
 // them expires. If several members have set ClientID, Tenant, MountPoint, Limits or the same
 // attribute, the first one is used.
 func (m *members) principal(name string, found []*shoal.Principal) *shoal.Principal {
-	p := &shoal.Principal{Name: name, Data: &findings{m, found}}
+	p := &shoal.Principal{Name: name, Data: &findings{m, found, name}}
 	for _, f := range found {
 		if f == nil {
 			continue
@@ -86,15 +94,9 @@ func (m *members) principal(name string, found []*shoal.Principal) *shoal.Princi
 		if !f.Expires.IsZero() && (p.Expires.IsZero() || f.Expires.Before(p.Expires)) {
 			p.Expires = f.Expires
 		}
-		if p.Tenant == "" {
-			p.Tenant = f.Tenant
-		}
-		if p.MountPoint == "" {
-			p.MountPoint = f.MountPoint
-		}
-		if p.Limits == nil {
-			p.Limits = f.Limits
-		}
+		p.Tenant = cmp.Or(p.Tenant, f.Tenant)
+		p.MountPoint = cmp.Or(p.MountPoint, f.MountPoint)
+		p.Limits = cmp.Or(p.Limits, f.Limits)
 		for name, value := range f.Attributes {
 			if _, ok := p.Attributes[name]; !ok {
 				if p.Attributes == nil {
@@ -104,9 +106,7 @@ func (m *members) principal(name string, found []*shoal.Principal) *shoal.Princi
 			}
 		}
 		p.Groups = append(p.Groups, f.Groups...)
-		if p.ClientID == "" {
-			p.ClientID = f.ClientID
-		}
+		p.ClientID = cmp.Or(p.ClientID, f.ClientID)
 	}
 	return p
 }
@@ -140,24 +140,24 @@ func (m *members) authorize(ctx context.Context, r *shoal.AccessRequest, i int) 
 	return z.Authorize(ctx, &own)
 }
 
-// StateOf implements sharerules.Rules.
-func (m *members) StateOf(ctx context.Context, g sharerules.Group) (state sharerules.State) {
+// StateOf implements access.GroupRules.
+func (m *members) StateOf(ctx context.Context, g access.Group) (state access.GroupState) {
 	for _, member := range *m {
 		z, _ := member.(shoal.Authorizer)
 		if p, ok := member.(permissions); ok {
 			z = p.Authorizer
 		}
-		state = max(state, sharerules.StateIn(ctx, z, g))
+		state = max(state, access.GroupStateIn(ctx, z, g))
 	}
 	return state
 }
 
 // groupOf returns the shared group that a request wants to join.
-func groupOf(r *shoal.AccessRequest) sharerules.Group {
+func groupOf(r *shoal.AccessRequest) access.Group {
 	if r.Principal == nil {
-		return sharerules.Group{ShareName: r.Group}
+		return access.Group{ShareName: r.Group}
 	}
-	return sharerules.Group{Tenant: r.Principal.Tenant, ShareName: r.Group}
+	return access.Group{Tenant: r.Principal.Tenant, ShareName: r.Group}
 }
 
 // Review implements shoal.Reviewer. The client may stay if all members that have accepted it agree.

@@ -2,12 +2,12 @@
 //
 //	auth.First(scramUsers, auth.All(certificates, passwords))
 //
-// [First] accepts a client that one of its members accepts, and [All] a client that all of them
-// accept. [Authorized] adds a [shoal.Authorizer]. The results can be combined again. They
-// support authorization, reviews and enhanced authentication if one of their members does. If
-// several authorizers are asked, each of them can refuse a request.
+// [First] accepts a client that any of its members accepts, and [All] a client that all of them
+// accept. [Authorized] adds a [shoal.Authorizer]. The results can be combined again. They support
+// authorization, reviews and enhanced authentication if one of their members does. If several
+// authorizers are asked, each of them can refuse a request.
 //
-// The packages below this one have authenticators:
+// Its subpackages provide authenticators:
 //
 //   - [auth/builtin] keeps users and rules in the broker itself, on all nodes of a cluster.
 //   - [auth/file] reads users and rules from files, including those of mosquitto and comqtt.

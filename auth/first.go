@@ -6,7 +6,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/base/errs"
-	"github.com/shoalmq/shoal/internal/broker/sharerules"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -29,7 +29,7 @@ import (
 // If there are no members, or one of them is nil, First returns nil, and shoal.New returns an
 // error.
 //
-// An absent client's user is found if one member is a [shoal.PrincipalFinder] that finds it, and
+// An offline client's user is found if one member is a [shoal.PrincipalFinder] that finds it, and
 // all others say that they do not have it.
 func First(a ...shoal.Authenticator) shoal.Authenticator {
 	return combine(&first{a, linksOf(a)}, a)
@@ -73,7 +73,7 @@ func (f *first) Authorize(ctx context.Context, r *shoal.AccessRequest) error {
 		if known := found != nil; known && found[i] == nil {
 			continue
 		}
-		err := sharerules.Guard(ctx, f, groupOf(r), func(ctx context.Context) error {
+		err := access.GuardGroups(ctx, f, groupOf(r), func(ctx context.Context) error {
 			return f.authorize(ctx, r, i)
 		})
 		if err == nil {

@@ -136,7 +136,7 @@ func (onlyDevice) Authenticate(_ context.Context, c *shoal.Credentials) (*shoal.
 	return &shoal.Principal{Name: c.UserName}, nil
 }
 
-// allowsAll is the Authorizer of a program.
+// allowsAll is the Authorizer of an application.
 type allowsAll struct{ onlyDevice }
 
 func (allowsAll) Authorize(context.Context, *shoal.AccessRequest) error { return nil }

@@ -29,7 +29,7 @@ func (d *dyingDisk) Write(size int) (int, error) {
 	return size, nil
 }
 
-// A node can be stopped while its disk has no room for the first thing that it stores.
+// A node can be stopped while its disk has no space for the first thing that it stores.
 func TestNewNodeStopsWhileItsDiskIsFull(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		onDisk(t, w)

@@ -117,7 +117,7 @@ func TestSnapshotIsOvertakenByThatOfTheLeader(t *testing.T) {
 	}
 }
 
-// smallDisk is the network of a node whose disk has no room for a snapshot. Everything else fits.
+// smallDisk is the network of a node whose disk has no space for a snapshot. Everything else fits.
 type smallDisk struct {
 	*memnet.Host
 	mu      sync.Mutex
@@ -138,7 +138,7 @@ func (d *smallDisk) Write(size int) (int, error) {
 	return size, nil
 }
 
-// A node that cannot join because its disk has no room for the snapshot of the others says so.
+// A node that cannot join because its disk has no space for the snapshot of the others says so.
 func TestNodeWithoutRoomForASnapshotSaysSo(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		dir := t.TempDir()

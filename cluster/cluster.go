@@ -18,14 +18,14 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/internal/faults"
-	"github.com/shoalmq/shoal/cluster/internal/level"
+	"github.com/shoalmq/shoal/cluster/internal/format"
+	"github.com/shoalmq/shoal/cluster/internal/network"
 	"github.com/shoalmq/shoal/cluster/internal/peer"
 	"github.com/shoalmq/shoal/cluster/internal/raftlog"
 	"github.com/shoalmq/shoal/cluster/internal/roster"
-	"github.com/shoalmq/shoal/cluster/internal/secure"
 	"github.com/shoalmq/shoal/internal/base/clock"
-	"github.com/shoalmq/shoal/internal/base/secrets"
-	"github.com/shoalmq/shoal/internal/base/wrapped"
+	"github.com/shoalmq/shoal/internal/base/clusterapi"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 )
 
 // AttributePeer is the name of the attribute of a [shoal.Node] with the address ("host:port")
@@ -44,7 +44,7 @@ const (
 // Cluster connects a broker to the other nodes; pass it to [shoal.WithCluster]. Create one with
 // [New]. It cannot be started a second time.
 //
-// Programs normally call only the methods Addr, Status, LeaveOnClose, Remove, SetSecrets and
+// Applications normally call only the methods Addr, Status, LeaveOnClose, Remove, SetSecrets and
 // SetGossipKeys. The others are for the broker.
 type Cluster struct {
 	clockHandle
@@ -55,9 +55,9 @@ type Cluster struct {
 	// ownLogger is set if Config has a Logger.
 	ownLogger bool
 	configErr error
-	self      shoal.Node      // as Self returns it
-	finder    atomic.Value    // see finderOf
-	keyring   *secure.Keyring // nil without Config.Secrets
+	self      shoal.Node       // as Self returns it
+	finder    atomic.Value     // see finderOf
+	keyring   *network.Keyring // nil without Config.Secrets
 
 	started      chan struct{} // closed when Start has succeeded
 	closed       chan struct{} // closed when Close begins
@@ -125,7 +125,7 @@ func New(cfg Config) *Cluster {
 	c.clockHandle = clock.NewHandle(clock.Source{
 		Began: c.timeBegan, System: c.systemTime, Simulation: faults.SimulationOf(cfg.Network),
 	})
-	c.secretsHandle = secrets.NewHandle(c.fingerprints)
+	c.secretsHandle = clusterapi.NewSecretsHandle(c.fingerprints)
 	if cfg.Disposable {
 		makeDisposable(c)
 	}
@@ -224,10 +224,10 @@ func (c *Cluster) Start(ctx context.Context, self shoal.Node, sm shoal.StateMach
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	if c.cfg.MayCreate == nil && !wrapped.HasSharedStore(ctx) {
+	if c.cfg.MayCreate == nil && !clusterapi.HasSharedStore(ctx) {
 		c.renamed = c.cfg.checkRenamed()
 	}
-	r, err := start(c, self, wrapped.Connect(ctx, sm, c.FormatLevel))
+	r, err := start(c, self, clusterapi.Connect(ctx, sm, c.FormatLevel))
 	if err != nil {
 		return fmt.Errorf("cluster: starting node %s: %w", self.Name, err)
 	}
@@ -276,7 +276,7 @@ func start(c *Cluster, self shoal.Node, sm shoal.StateMachine) (_ *running, err 
 	h := &handler{sm: sm}
 	mesh := peer.New(peer.Config{
 		Self: self.Name, Boot: rand.Uint64(), Listener: c.withTLS(peerListener),
-		Dial: c.dialer(), Handler: h, Logger: c.cfg.Logger, Levels: level.Of(c.cfg.Network),
+		Dial: c.dialer(), Handler: h, Logger: c.cfg.Logger, Levels: format.LevelsOf(c.cfg.Network),
 		Level: h.level,
 	})
 	undo = append(undo, func() error { mesh.Close(); return nil })
@@ -293,7 +293,7 @@ func start(c *Cluster, self shoal.Node, sm shoal.StateMachine) (_ *running, err 
 		LeaseDuration: c.cfg.LeaseDuration, HeartbeatTimeout: c.cfg.HeartbeatTimeout,
 		ElectionTimeout: c.cfg.ElectionTimeout,
 		RemoveLostAfter: c.cfg.RemoveLostAfter, Voters: c.cfg.Voters,
-		Levels: level.Of(c.cfg.Network), SnapshotEntries: c.cfg.SnapshotEntries,
+		Levels: format.LevelsOf(c.cfg.Network), SnapshotEntries: c.cfg.SnapshotEntries,
 		SnapshotBytes: c.cfg.SnapshotBytes, NoLazySync: c.cfg.NoLazySync,
 		MayCreate: c.mayCreate,
 		OnLevel:   func(level int) { c.level.Store(int64(level)) },
@@ -318,9 +318,7 @@ func start(c *Cluster, self shoal.Node, sm shoal.StateMachine) (_ *running, err 
 		rc.Accept = l.Accept
 		rc.CloseListener = l.Close
 	}
-	if self.Incarnation == 0 {
-		self.Incarnation = c.self.Incarnation
-	}
+	self.Incarnation = cmp.Or(self.Incarnation, c.self.Incarnation)
 	self.Attributes = withAddresses(self.Attributes,
 		shoal.Node{Attributes: map[string]string{AttributePeer: peerAddr, attributeRaft: rc.Addr}})
 	rc.Self = self
@@ -405,9 +403,9 @@ func (c *Cluster) Remove(ctx context.Context, node string) error {
 // cluster. Without it, the cluster expects a node that was shut down to return soon. A node that
 // has left may still be started again later. LeaveOnClose may be called before Start.
 //
-// [shoal.Broker.Shutdown] then returns an error if the cluster does not confirm the removal
-// within a few seconds. In that case, call [Cluster.Remove] on another node. A node cannot leave
-// while others are away and the rest would have no majority without it: remove those first.
+// [shoal.Broker.Shutdown] then returns an error if the cluster does not confirm the removal within
+// a few seconds. In that case, call [Cluster.Remove] on another node. A node cannot leave while
+// others are offline and the rest would have no majority without it: remove those first.
 //
 // Any number of nodes may leave at once. If all do, the last one remains the cluster's only member,
 // and its Dir has the data.
@@ -445,11 +443,4 @@ func (c *Cluster) beginClose() bool {
 	return true
 }
 
-func (c *Cluster) isClosed() bool {
-	select {
-	case <-c.closed:
-		return true
-	default:
-		return false
-	}
-}
+func (c *Cluster) isClosed() bool { return syncx.IsClosed(c.closed) }

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/cluster/internal/level"
+	"github.com/shoalmq/shoal/cluster/internal/format"
 	"github.com/shoalmq/shoal/cluster/internal/network"
 )
 
@@ -49,8 +49,8 @@ const (
 // gossip packet.
 const maxName = 64
 
-// Config is the configuration of a node. Name is required. A node also needs Bootstrap,
-// ExpectNodes or Join, unless other nodes join it. A Disposable replica needs none of them.
+// Config is the configuration of a node. Name is required. A node also needs Bootstrap, ExpectNodes
+// or Join, unless other nodes join it. A stateless replica (Disposable) needs none of them.
 type Config struct {
 	// Name identifies this node. It must be unique in the cluster and stay the same after a
 	// restart. It has up to 64 printable characters without spaces.
@@ -115,18 +115,18 @@ type Config struct {
 	// everything from the other nodes, and all data is lost when all nodes are down at once. So a
 	// node without Dir needs a shared store, or [shoal.WithMemoryOnly].
 	Dir string
-	// NoLazySync syncs retained messages of QoS 0 to the disk after 50 ms, like all other entries
-	// of the log. By default they may wait for 250 ms, which spares flash memory. With the
+	// NoLazySync syncs retained QoS 0 messages to the disk after 50 ms, like all other entries of
+	// the log. By default they may wait for 250 ms, which reduces wear on flash memory. With the
 	// durability fsync, all entries are synced at once.
 	NoLazySync bool
 	// ServerReference is the address at which MQTT clients reach this node ("host:port"). It
 	// may be empty. When another node stops, it sends its clients here.
 	ServerReference string
-	// Witness makes this node vote and keep the replicated log, and nothing else, so that two
-	// servers and a small third machine survive the failure of either server. See the section
+	// Witness makes this node vote and keep the replicated log, without serving clients, so that
+	// two servers and a small third machine survive the failure of either server. See the section
 	// Witnesses of the package documentation. ServerReference has no effect on a witness.
 	Witness bool
-	// Attributes is information about this node for the program's own use, such as a zone or a
+	// Attributes is information about this node for the application's own use, such as a zone or a
 	// version. Status.Nodes has it on all nodes. The names "raft", "peer", "levels", "run" and
 	// "sessions" are reserved. The complete description of a node can have at most 512 bytes.
 	Attributes map[string]string
@@ -156,8 +156,8 @@ type Config struct {
 	// secret" or "openssl rand -hex 32" prints them. A weak or empty secret is an error.
 	//
 	// A node uses the first secret, and accepts all. [Cluster.SetSecrets] changes them while it
-	// runs. The word "none" stands for plain text, so that an open cluster gets a secret S by three
-	// rolling restarts: with {"none", S}, with {S, "none"}, and with {S}.
+	// runs. The word "none" stands for plain text, so that an unencrypted cluster can switch to a
+	// secret S in three rolling restarts: with {"none", S}, with {S, "none"}, and with {S}.
 	//
 	// Unless BindIP is a loopback address, a node starts only with Secrets or TLS. With {"none"}, it
 	// starts in plain text and logs a warning: whoever reaches its ports then controls the cluster.
@@ -191,20 +191,21 @@ type Config struct {
 	// also determines how soon other nodes take over from a failed node. It must be the same on all
 	// nodes. Default DefaultLeaseDuration.
 	//
-	// Go has no priorities, so with 100 busy goroutines for each processor, every step of a renewal
-	// waits a second or two. The node then logs "this node has lost its lease, because its process
-	// was too busy or suspended". Set about 15 times the longest wait, here 30 s. A failover then
-	// takes that long too, and an election up to half as long. Stop all nodes for this change.
+	// Go has no goroutine priorities, so with 100 busy goroutines for each processor, every step of
+	// a renewal waits a second or two. The node then logs "this node has lost its lease, because
+	// its process was too busy or suspended". Set about 15 times the longest wait, here 30 s. A
+	// failover then takes that long too, and an election up to half as long. Stop all nodes for
+	// this change.
 	LeaseDuration time.Duration
 	// HeartbeatTimeout and ElectionTimeout are the timeouts of raft. Defaults
 	// DefaultHeartbeatTimeout and DefaultElectionTimeout. If neither is set, both are at least a
 	// quarter of LeaseDuration.
 	HeartbeatTimeout, ElectionTimeout time.Duration
 	// RemoveLostAfter is how long the cluster waits for a node that has failed or stopped before it
-	// removes the node; see the section Voters of the package documentation. A negative
-	// value means for ever. Other nodes take over its sessions, and a spare its vote, long before
-	// that. A removed node may return, with or without its data. The time starts again when the
-	// leader changes. Default DefaultRemoveLostAfter.
+	// removes the node; see the section Voters of the package documentation. A negative value means
+	// forever. Other nodes take over its sessions, and a spare node takes over its vote, long
+	// before that. A removed node may return, with or without its data. The time starts again when
+	// the leader changes. Default DefaultRemoveLostAfter.
 	RemoveLostAfter time.Duration
 	// Voters is the maximum number of nodes that vote, an odd number. Further nodes are spares:
 	// they serve clients as well, and replace voters that stop or fail. With five voters, the
@@ -220,13 +221,14 @@ type Config struct {
 	// Defaults DefaultSnapshotEntries and DefaultSnapshotBytes.
 	SnapshotEntries, SnapshotBytes uint64
 
-	// Disposable makes this node one of any number of identical replicas without a disk, which
-	// share a store ([shoal.WithStorage]). It finds the living cluster through the store, or founds
-	// it, and leaves it when it stops. If the majority is lost, the replicas that remain disconnect
-	// their clients, and form the cluster again from the store after about twelve seconds.
+	// Disposable makes this node one of any number of stateless replicas without a disk, which
+	// share a store ([shoal.WithStorage]). It finds the running cluster through the store, or
+	// creates it, and leaves it when it stops. If the majority is lost, the replicas that remain
+	// disconnect their clients, and form the cluster again from the store after about twelve
+	// seconds.
 	//
-	// On an empty store, the first replica waits ten seconds before it founds the cluster. Give the
-	// cluster a name with [shoal.WithClusterName].
+	// On an empty store, the first replica waits ten seconds before it creates the cluster. Give
+	// the cluster a name with [shoal.WithClusterName].
 	//
 	// Set Secrets, and BindIP unless all replicas are on one machine. On a loopback address, the
 	// ports are AnyPort by default. There is no gossip. The name of the replica is Name, or else
@@ -259,9 +261,7 @@ func (c Config) withDefaults() Config {
 	if c.Network == nil {
 		c.Network = network.Real{}
 	}
-	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
-	}
+	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	return c
 }
 
@@ -289,7 +289,7 @@ func (c Config) node(incarnation uint64) shoal.Node {
 		Attributes: make(map[string]string),
 	}
 	maps.Copy(n.Attributes, c.Attributes)
-	n.Attributes[attributeLevels] = level.Of(c.Network).String()
+	n.Attributes[attributeLevels] = format.LevelsOf(c.Network).String()
 	if c.Witness {
 		n.ServerReference = ""
 		n.Attributes[shoal.AttributeSessions] = shoal.SessionsNone

@@ -78,7 +78,7 @@ func TestWithOwnDiscovery(t *testing.T) {
 	}
 }
 
-// broken ends at once, until it is mended.
+// broken ends at once, until it is fixed.
 type broken struct {
 	directory
 	mu     sync.Mutex

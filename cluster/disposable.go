@@ -16,12 +16,12 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/internal/faults"
 	"github.com/shoalmq/shoal/cluster/internal/raftlog"
-	"github.com/shoalmq/shoal/internal/base/disposable"
+	"github.com/shoalmq/shoal/internal/base/clusterapi"
 	"github.com/shoalmq/shoal/internal/base/setting"
 )
 
 const (
-	// disposableLevel is the format level with which the log of disposable replicas begins. The log
+	// disposableLevel is the format level with which the log of disposable replicas starts. The log
 	// does not say so, and all releases must apply its first entries alike.
 	disposableLevel = 7
 	// removeReplicaAfter is their default of Config.RemoveLostAfter.
@@ -64,9 +64,9 @@ func (c Config) validateDisposable(bad func(field, format string, args ...any)) 
 }
 
 // disposableHandle gives the embedded field of Cluster a name that is not exported.
-type disposableHandle = disposable.Handle
+type disposableHandle = clusterapi.StatelessHandle
 
-// replica implements disposable.Log. It is also the Discovery of its Cluster.
+// replica implements clusterapi.StatelessLog. It is also the Discovery of its Cluster.
 type replica struct {
 	c       *Cluster
 	taken   atomic.Bool   // a broker has asked for the Log
@@ -92,7 +92,7 @@ func makeDisposable(c *Cluster) {
 	// Until it enters a cluster, the replica has an ID that no other one has.
 	p := &replica{c: c, listed: make(chan []string, 1), clusterID: rand.Uint64()}
 	c.cfg.Discovery = p
-	c.disposableHandle = disposable.NewHandle(func() disposable.Log {
+	c.disposableHandle = clusterapi.NewStatelessHandle(func() clusterapi.StatelessLog {
 		p.taken.Store(true)
 		return p
 	})
@@ -102,7 +102,7 @@ func makeDisposable(c *Cluster) {
 var errHidden = errors.New("cluster.Config.Disposable: the broker cannot reach this Cluster; " +
 	"pass it to WithCluster directly, or embed the *cluster.Cluster in your type")
 
-// Abandon implements disposable.Log.
+// Abandon implements clusterapi.StatelessLog.
 func (p *replica) Abandon() {
 	p.c.startMu.Lock()
 	defer p.c.startMu.Unlock()
@@ -113,11 +113,11 @@ func (p *replica) Abandon() {
 	r := runningOf(p.c)
 	r.log.Abandon()
 	r.mesh.Disconnect()
-	// A batch that the broker has received may wait until the next cluster has begun.
+	// A batch that the broker has received may wait until the next cluster has started.
 	p.closing.Go(r.mesh.Close)
 }
 
-// Enter implements disposable.Log.
+// Enter implements clusterapi.StatelessLog.
 func (p *replica) Enter(id uint64, found bool) error {
 	c := p.c
 	c.startMu.Lock()
@@ -142,10 +142,10 @@ func (p *replica) Enter(id uint64, found bool) error {
 	return nil
 }
 
-// Address implements disposable.Log.
+// Address implements clusterapi.StatelessLog.
 func (p *replica) Address() string { return p.c.Addr() }
 
-// SetAddresses implements disposable.Log.
+// SetAddresses implements clusterapi.StatelessLog.
 func (p *replica) SetAddresses(list []string) {
 	select {
 	case <-p.listed:

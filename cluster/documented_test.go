@@ -17,7 +17,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster"
 	"github.com/shoalmq/shoal/cluster/clustertest/memnet"
-	"github.com/shoalmq/shoal/internal/base/secrets"
+	"github.com/shoalmq/shoal/internal/base/clusterapi"
 )
 
 // documented has the nodes in the package documentation.
@@ -39,7 +39,7 @@ func documented() (doc []cluster.Config) {
 
 // The printed code is the code in this file, and the configurations are valid.
 func TestDocumentedNodesAreThese(t *testing.T) {
-	t.Setenv("CLUSTER_SECRET", secrets.New())
+	t.Setenv("CLUSTER_SECRET", clusterapi.NewSecret())
 	own, err := os.ReadFile("documented_test.go")
 	require.NoError(t, err)
 	compiled := strings.Join(strings.Fields(string(own)), "")
@@ -63,7 +63,7 @@ func TestDocumentedNodesAreThese(t *testing.T) {
 
 // The nodes in the documentation form a cluster.
 func TestDocumentedNodesFormACluster(t *testing.T) {
-	t.Setenv("CLUSTER_SECRET", secrets.New())
+	t.Setenv("CLUSTER_SECRET", clusterapi.NewSecret())
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		net := memnet.New(1)

@@ -7,7 +7,6 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/internal/gossip"
-	"github.com/shoalmq/shoal/cluster/internal/probe"
 	"github.com/shoalmq/shoal/cluster/internal/roster"
 )
 
@@ -15,7 +14,7 @@ import (
 // lists. Both report live processes, from which the roster determines the live nodes.
 type finder struct {
 	gossip *gossip.Gossip // nil with Config.Discovery
-	probe  *probe.Prober  // nil without Config.Discovery
+	probe  *roster.Prober // nil without Config.Discovery
 	roster *roster.Roster
 	// owner is set by start. A disposable replica gets a new finder with each cluster, and the last
 	// one may still report for a moment. It must not describe or change the log of the new one.
@@ -48,7 +47,7 @@ func newFinder(c *Cluster) (f finder) {
 		f.gossip = gossip.New(g)
 		source = f.gossip
 	} else {
-		f.probe = probe.New(probe.Config{
+		f.probe = roster.NewProber(roster.ProberConfig{
 			Source: cfg.Discovery, Logger: cfg.Logger,
 			Ask: func(ctx context.Context, addr string) (shoal.Node, error) {
 				n, _, err := c.describe(ctx, addr)

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/internal/base/disposable"
+	"github.com/shoalmq/shoal/internal/base/clusterapi"
 )
 
 // idleMachine is the state machine of a replica that joins no cluster.
@@ -21,7 +21,7 @@ func (idleMachine) Admits(shoal.Node) error { return nil }
 // it would take it for another node with the same name.
 func TestRosterKeepsToItsOwnLog(t *testing.T) {
 	c := New(Config{Disposable: true})
-	replica := disposable.Of(c)
+	replica := clusterapi.StatelessLogOf(c)
 	self, err := c.Self()
 	require.NoError(t, err)
 	require.NoError(t, c.Start(t.Context(), self, idleMachine{}))

@@ -9,26 +9,27 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/cluster/clustertest/memnet"
-	"github.com/shoalmq/shoal/cluster/internal/level"
+	"github.com/shoalmq/shoal/cluster/internal/format"
 )
 
 // speaking is the network of a node whose program speaks certain levels.
 type speaking struct {
 	*memnet.Host
-	levels level.Range
+	levels format.Levels
 }
 
-func (s speaking) Levels() level.Range { return s.levels }
+func (s speaking) Levels() format.Levels { return s.levels }
 
-// A program that finds a snapshot of a later level than it speaks does not start, and says why.
+// An application that finds a snapshot of a later level than it speaks does not start, and says
+// why.
 func TestSnapshotOfALaterLevel(t *testing.T) {
-	later := level.Own().Newest + 1
+	later := format.OwnLevels().Newest + 1
 	bubble(t, func(t *testing.T, w *world) {
 		onDisk(t, w)
 		disk := w.tune
 		w.tune = func(c *Config) {
 			disk(c)
-			c.Network = speaking{w.net.Host(c.Name), level.Range{Oldest: 1, Newest: later}}
+			c.Network = speaking{w.net.Host(c.Name), format.Levels{Oldest: 1, Newest: later}}
 		}
 		n := w.start("c01")
 		eventually(t, time.Minute, "the next level", func() bool { return n.Status().Level == later })
@@ -37,13 +38,13 @@ func TestSnapshotOfALaterLevel(t *testing.T) {
 		n.stop(t)
 		delete(w.nodes, "c01")
 		cfg := n.cfg
-		cfg.Network = speaking{w.net.Host("c01"), level.Own()}
+		cfg.Network = speaking{w.net.Host("c01"), format.OwnLevels()}
 		old := New(cfg)
 		self, err := old.Self()
 		require.NoError(t, err)
 		err = old.Start(t.Context(), self, newMachine())
 		require.ErrorContains(t, err,
-			fmt.Sprintf("does not speak the level of the cluster, %d: it speaks %v", later, level.Own()))
+			fmt.Sprintf("does not speak the level of the cluster, %d: it speaks %v", later, format.OwnLevels()))
 		require.NoError(t, old.Close())
 	})
 }
@@ -65,7 +66,7 @@ func TestLevelFollowsTheLogDuringStart(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		onDisk(t, w)
 		n := w.start("c01")
-		eventually(t, time.Minute, "the level", func() bool { return n.FormatLevel() == level.Own().Newest })
+		eventually(t, time.Minute, "the level", func() bool { return n.FormatLevel() == format.OwnLevels().Newest })
 		w.propose("c01", 100)
 		time.Sleep(3 * time.Second) // a snapshot
 		n.stop(t)
@@ -75,6 +76,6 @@ func TestLevelFollowsTheLogDuringStart(t *testing.T) {
 		require.NoError(t, err)
 		require.NoError(t, m.cluster.Start(t.Context(), self, m))
 		require.NoError(t, m.cluster.Close())
-		require.Equal(t, level.Own().Newest, m.level)
+		require.Equal(t, format.OwnLevels().Newest, m.level)
 	})
 }

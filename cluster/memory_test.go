@@ -17,7 +17,7 @@ import (
 )
 
 // All nodes of a cluster without Dir restart, and the last one still runs for some seconds while
-// the others are back. The data is gone, and the nodes begin a new cluster.
+// the others are back. The data is gone, and the nodes start a new cluster.
 func TestNodesWithoutDirBeginAnewAfterAllHaveRestarted(t *testing.T) {
 	for _, how := range []string{"ExpectNodes", "Bootstrap"} {
 		t.Run(how, func(t *testing.T) {
@@ -89,8 +89,8 @@ func restartTogether(t *testing.T, w *world, pause time.Duration) {
 	w.formed(names...)
 }
 
-// Most nodes of a cluster without Dir have lost their data, and are enough to begin another
-// cluster. They do not, since the other nodes still have the data, also if they cannot see those
+// Most nodes of a cluster without Dir have lost their data, and are enough to start another
+// cluster. They do not, since the other nodes still have the data, even if they cannot see those
 // for some seconds.
 func TestNodesWithoutDataBeginNothingBesideALivingCluster(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
@@ -143,7 +143,7 @@ func (c caller) Dial(addr raft.ServerAddress, timeout time.Duration) (net.Conn, 
 }
 
 // A leader calls new nodes, and is gone before they have its log. They have the term of its
-// cluster, but begin one of their own after some time.
+// cluster, but start one of their own after some time.
 func TestNodesForgetAClusterThatIsGone(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		expecting(w, 3)

@@ -64,7 +64,7 @@ func TestLargeCommandOverNarrowLinks(t *testing.T) {
 	})
 }
 
-// The leader stands still while it sends a snapshot to a node that has been away. That node must
+// The leader stands still while it sends a snapshot to a node that has been offline. That node must
 // not wait for the rest, because its vote is needed for a new leader.
 func TestLeaderStandsStillWhileItSendsASnapshot(t *testing.T) {
 	longtest.Only(t, "a large snapshot on narrow links")

@@ -70,7 +70,7 @@ func (p *process) signal(t *testing.T, s syscall.Signal) {
 	require.NoError(t, p.cmd.Process.Signal(s))
 }
 
-// said returns the last line that begins with a word, and all lines that begin with it.
+// said returns the last line that starts with a word, and all lines that start with it.
 func (p *process) said(word string) (last string, all []string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

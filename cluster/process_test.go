@@ -50,7 +50,7 @@ func runAsNode() int {
 	return 0
 }
 
-// tell prints the events of the machine, and the beginning and end of its lease.
+// tell prints the events of the machine, and the start and end of its lease.
 func (m *machine) tell(ctx context.Context) {
 	events, edges := 0, 0
 	for {

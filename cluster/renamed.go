@@ -3,14 +3,14 @@ package cluster
 import (
 	"fmt"
 
-	"github.com/shoalmq/shoal/internal/store/logdir"
+	"github.com/shoalmq/shoal/internal/base/clusterapi"
 )
 
 // checkRenamed returns an error if Dir has no log, but would have one if this node had another
-// name. A new cluster would then begin empty beside the data of the old one.
+// name. A new cluster would then start empty beside the data of the old one.
 func (c *Config) checkRenamed() error {
-	logs := logdir.OfOtherNames(c.Dir, c.Name)
-	if len(logs) == 0 || logdir.Has(c.Dir) {
+	logs := clusterapi.LogsOfOtherNames(c.Dir, c.Name)
+	if len(logs) == 0 || clusterapi.HasLog(c.Dir) {
 		return nil
 	}
 	return fmt.Errorf("this node creates no empty cluster beside the data of node %s in %s: "+

@@ -8,10 +8,8 @@ import (
 	"slices"
 
 	"github.com/shoalmq/shoal/cluster/internal/network"
-	"github.com/shoalmq/shoal/cluster/internal/secure"
-	"github.com/shoalmq/shoal/internal/base/secrets"
+	"github.com/shoalmq/shoal/internal/base/clusterapi"
 	"github.com/shoalmq/shoal/internal/base/setting"
-	"github.com/shoalmq/shoal/internal/store/logdir"
 )
 
 // validateSecrets checks Config.Secrets.
@@ -21,10 +19,10 @@ func (c *Config) validateSecrets(bad func(field, format string, args ...any)) {
 			bad("Secrets", "%v", err)
 		}
 	}
-	if secrets.AreNone(c.Secrets) {
+	if clusterapi.HasNoSecret(c.Secrets) {
 		return
 	}
-	if err := secrets.Check(c.Secrets); err != nil {
+	if err := clusterapi.CheckSecret(c.Secrets); err != nil {
 		bad("Secrets", "%v", err)
 	}
 	if c.TLS != nil || len(c.GossipKeys) > 0 {
@@ -32,8 +30,8 @@ func (c *Config) validateSecrets(bad func(field, format string, args ...any)) {
 	}
 }
 
-// checkProtection returns an error if strangers could join the cluster, and nobody has said that
-// they may.
+// checkProtection returns an error if unauthenticated hosts could join the cluster, and nobody has
+// said that they may.
 func (c *Config) checkProtection() error {
 	ip, _ := netip.ParseAddr(c.BindIP) // validate reports a mistake
 	if !ip.IsValid() || ip.IsLoopback() || len(c.Secrets) > 0 || c.TLS != nil {
@@ -42,14 +40,14 @@ func (c *Config) checkProtection() error {
 	return fmt.Errorf("there is no secret, so whoever reaches %s could join the cluster, and read "+
 		`and change everything; give all nodes the same secret from "openssl rand -hex 32". For a `+
 		"cluster that runs without one, set the secret %q, and then see docs/cluster.md",
-		c.BindIP, secrets.None)
+		c.BindIP, clusterapi.NoSecret)
 }
 
 // checkGossipProtection returns an error for a node with certificates whose gossip is open, unless
 // it has a cluster already, or Secrets says that it may be open. Such a node may join a running
 // cluster, which gets its first key only by a stop of all nodes, but must not create one.
 func (c *Config) checkGossipProtection() error {
-	if c.TLS == nil || !c.hasOpenGossip() || len(c.Secrets) > 0 || logdir.Has(c.Dir) {
+	if c.TLS == nil || !c.hasOpenGossip() || len(c.Secrets) > 0 || clusterapi.HasLog(c.Dir) {
 		return nil
 	}
 	return errors.New(setting.Sprintf(c.Logger, "this node creates no new cluster, because "+
@@ -62,24 +60,24 @@ func (c *Config) hasOpenGossip() bool { return c.Discovery == nil && len(c.Gossi
 
 // deriveKeys creates the keyring of a valid Config with Secrets.
 func (c *Cluster) deriveKeys() error {
-	if secrets.AreNone(c.cfg.Secrets) {
+	if clusterapi.HasNoSecret(c.cfg.Secrets) {
 		return nil
 	}
-	keys, err := secure.Derive(c.cfg.Secrets)
+	keys, err := network.Derive(c.cfg.Secrets)
 	if err != nil {
 		return fmt.Errorf("cluster.Config.Secrets: %w", err)
 	}
-	c.keyring = secure.NewKeyring(keys, c.cfg.Logger)
+	c.keyring = network.NewKeyring(keys, c.cfg.Logger)
 	return nil
 }
 
 // secretsHandle gives the embedded field of Cluster a name that is not exported.
-type secretsHandle = secrets.Handle
+type secretsHandle = clusterapi.SecretsHandle
 
 // fingerprints names the present secrets, without revealing them.
 func (c *Cluster) fingerprints() []string {
 	if c.keyring == nil {
-		return []string{secrets.None}
+		return []string{clusterapi.NoSecret}
 	}
 	return c.keyring.Keys().Fingerprints
 }
@@ -99,18 +97,18 @@ func (c *Cluster) SetSecrets(list []string) error {
 }
 
 func (c *Cluster) setSecrets(list []string) error {
-	if err := secrets.Check(list); err != nil {
+	if err := clusterapi.CheckSecret(list); err != nil {
 		return err
 	}
 	switch {
-	case c.keyring == nil && secrets.AreNone(list):
+	case c.keyring == nil && clusterapi.HasNoSecret(list):
 		return nil
 	case c.keyring == nil:
 		return errors.New("the node has no secret, and gets its first one only by a restart")
-	case secrets.AreNone(list):
+	case clusterapi.HasNoSecret(list):
 		return errors.New("the node gives up its last secret only by a restart")
 	}
-	keys, err := secure.Derive(list)
+	keys, err := network.Derive(list)
 	if err != nil {
 		return err
 	}
@@ -121,7 +119,7 @@ func (c *Cluster) setSecrets(list []string) error {
 	case slices.Equal(keys.Fingerprints, old.Fingerprints):
 		return nil
 	case keys.AcceptsPlain != old.AcceptsPlain || keys.SendsPlain != old.SendsPlain:
-		return fmt.Errorf("a change of %q among the secrets needs a restart", secrets.None)
+		return fmt.Errorf("a change of %q among the secrets needs a restart", clusterapi.NoSecret)
 	case finderOf(c).gossip != nil:
 		if err := finderOf(c).gossip.SetKeys(keys.Gossip); err != nil {
 			return err
@@ -145,7 +143,7 @@ func (c *Cluster) wrongSecret() string {
 		return ""
 	}
 	return setting.Sprintf(c.cfg.Logger,
-		"another node has a different secret, or none: "+secure.Remedy)
+		"another node has a different secret, or none: "+network.Remedy)
 }
 
 // isOpen reports whether anybody on another machine can use the ports of this node. l is the

@@ -18,14 +18,13 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/internal/network"
-	"github.com/shoalmq/shoal/cluster/internal/secure"
-	"github.com/shoalmq/shoal/internal/base/secrets"
+	"github.com/shoalmq/shoal/internal/base/clusterapi"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 )
 
 var (
-	oldSecret, newSecret = secrets.New(), secrets.New()
+	oldSecret, newSecret = clusterapi.NewSecret(), clusterapi.NewSecret()
 	threeNames           = []string{"c01", "c02", "c03"}
 )
 
@@ -135,8 +134,8 @@ func TestWrongSecretIsReportedOnBothSides(t *testing.T) {
 		"another, with a Discovery":  {[]string{newSecret}, true, line},
 		"too early at the front":     {[]string{newSecret, oldSecret}, false, line},
 		"none":                       {nil, false, "another node has a secret, and this one has none"},
-		"plain text at the front":    {[]string{secrets.None, oldSecret}, false, line},
-		"plain text, with Discovery": {[]string{secrets.None, oldSecret}, true, ""},
+		"plain text at the front":    {[]string{clusterapi.NoSecret, oldSecret}, false, line},
+		"plain text, with Discovery": {[]string{clusterapi.NoSecret, oldSecret}, true, ""},
 	}, "another", "another, with a Discovery", "none") {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, func(t *testing.T, w *world) {
@@ -186,9 +185,9 @@ func TestSecretRotates(t *testing.T) {
 			c.Logger = said.logger()
 		}
 		w.startThree()
-		keys, err := secure.Derive([]string{oldSecret})
+		keys, err := network.Derive([]string{oldSecret})
 		require.NoError(t, err)
-		dial := secure.Dialer(secure.NewKeyring(keys, testLogger()), w.net.Host("former").Dial)
+		dial := network.TLSDialer(network.NewKeyring(keys, testLogger()), w.net.Host("former").Dial)
 		var former net.Conn
 		began := time.Now()
 		var sent []string
@@ -244,7 +243,7 @@ func TestFirstSecret(t *testing.T) {
 		}
 		w.startThree()
 		for _, list = range [][]string{
-			{secrets.None, newSecret}, {newSecret, secrets.None}, {newSecret},
+			{clusterapi.NoSecret, newSecret}, {newSecret, clusterapi.NoSecret}, {newSecret},
 		} {
 			for _, name := range threeNames {
 				w.nodes[name].stop(t)
@@ -269,15 +268,15 @@ func TestSecretsAreChecked(t *testing.T) {
 	}
 	require.ErrorContains(t, New(Config{Name: "c01"}).SetSecrets([]string{oldSecret}), "restart")
 	c := New(Config{Name: "c01", Secrets: []string{oldSecret}})
-	require.ErrorContains(t, c.SetSecrets([]string{secrets.None}), "restart")
+	require.ErrorContains(t, c.SetSecrets([]string{clusterapi.NoSecret}), "restart")
 	require.ErrorContains(t, c.SetSecrets(nil), "there is no secret")
-	require.ErrorContains(t, c.SetSecrets([]string{oldSecret, secrets.None}), "restart")
+	require.ErrorContains(t, c.SetSecrets([]string{oldSecret, clusterapi.NoSecret}), "restart")
 	require.ErrorContains(t, c.SetGossipKeys([][]byte{gossipKey(1)}), "call SetSecrets")
 }
 
 // Nodes of all versions must derive the same keys.
 func TestKeysOfASecret(t *testing.T) {
-	keys, err := secure.Derive([]string{"9f86d081884c7d659a2feaa0c55ad015"})
+	keys, err := network.Derive([]string{"9f86d081884c7d659a2feaa0c55ad015"})
 	require.NoError(t, err)
 	require.Equal(t, "adafa6235ba8dc2680f827906ce1c94579ff754eb7fdd94557eeac28e24744d7 b3a81896",
 		fmt.Sprintf("%x %s", keys.Gossip[0], keys.Fingerprints[0]))
@@ -308,7 +307,7 @@ func TestNodeBeyondLoopbackNeedsASecret(t *testing.T) {
 func TestOpenClusterWarns(t *testing.T) {
 	certificate := newAuthority(t).node("node.test")
 	keys := [][]byte{gossipKey(1)}
-	none := []string{secrets.None}
+	none := []string{clusterapi.NoSecret}
 	for name, tc := range map[string]struct {
 		cfg  Config
 		open bool
@@ -316,7 +315,7 @@ func TestOpenClusterWarns(t *testing.T) {
 		"none":         {Config{Secrets: none}, true},
 		"loopback":     {Config{BindIP: "127.0.0.1"}, false},
 		"a secret":     {Config{Secrets: []string{oldSecret}}, false},
-		"also none":    {Config{Secrets: []string{oldSecret, secrets.None}}, true},
+		"also none":    {Config{Secrets: []string{oldSecret, clusterapi.NoSecret}}, true},
 		"only TLS":     {Config{TLS: certificate}, true},
 		"only keys":    {Config{GossipKeys: keys, Secrets: none}, true},
 		"TLS and keys": {Config{TLS: certificate, GossipKeys: keys}, false},
@@ -374,7 +373,7 @@ func TestNewClusterWithCertificatesNeedsAGossipKey(t *testing.T) {
 	require.NoError(t, err)
 	require.ErrorContains(t, c.mayCreate(), "GossipKeys")
 
-	_, err = run(long, func(c *Config) { c.Secrets = []string{secrets.None} })
+	_, err = run(long, func(c *Config) { c.Secrets = []string{clusterapi.NoSecret} })
 	require.NoError(t, err)
 	_, err = run(long, func(*Config) {})
 	require.NoError(t, err, "the cluster exists")

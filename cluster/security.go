@@ -7,7 +7,6 @@ import (
 	"net"
 
 	"github.com/shoalmq/shoal/cluster/internal/network"
-	"github.com/shoalmq/shoal/cluster/internal/secure"
 )
 
 // validateSecurity checks Config.Secrets, Config.TLS and Config.GossipKeys.
@@ -70,12 +69,12 @@ func (c *Cluster) SetGossipKeys(keys [][]byte) error {
 }
 
 // handshaker returns what secures the connections of raft and gRPC, or nil for plain text.
-func (c *Cluster) handshaker() secure.Handshaker {
+func (c *Cluster) handshaker() network.Handshaker {
 	switch {
 	case c.keyring != nil:
 		return c.keyring
 	case c.cfg.TLS != nil:
-		return secure.NewCertificates(c.cfg.TLS, c.cfg.Logger)
+		return network.NewCertificates(c.cfg.TLS, c.cfg.Logger)
 	}
 	return nil
 }
@@ -84,22 +83,22 @@ func (c *Cluster) handshaker() secure.Handshaker {
 // TLS, they must have shown a valid certificate.
 func (c *Cluster) withTLS(l net.Listener) net.Listener {
 	if p := replicaOf(c); p != nil {
-		l = secure.ListenInCluster(l, p.clusterID)
+		l = network.ListenInCluster(l, p.clusterID)
 	}
 	if h := c.handshaker(); h != nil {
-		return secure.Listen(l, h)
+		return network.ListenTLS(l, h)
 	}
-	return secure.ListenPlain(l)
+	return network.ListenPlain(l)
 }
 
 // dialer returns the function that connects to other nodes.
 func (c *Cluster) dialer() func(context.Context, string) (net.Conn, error) {
 	dial := network.Guard(c.cfg.Network, c.cfg.Logger).Dial
 	if p := replicaOf(c); p != nil {
-		dial = secure.DialInCluster(dial, p.clusterID)
+		dial = network.DialInCluster(dial, p.clusterID)
 	}
 	if h := c.handshaker(); h != nil {
-		return secure.Dialer(h, dial)
+		return network.TLSDialer(h, dial)
 	}
 	return dial
 }

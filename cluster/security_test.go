@@ -29,7 +29,7 @@ type authority struct {
 	last int64
 }
 
-// The virtual time begins in the year 2000.
+// The virtual time starts in the year 2000.
 var (
 	validFrom = time.Date(1999, 1, 1, 0, 0, 0, 0, time.UTC)
 	validTo   = time.Date(2100, 1, 1, 0, 0, 0, 0, time.UTC)

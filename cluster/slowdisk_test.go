@@ -14,7 +14,7 @@ import (
 
 	"github.com/shoalmq/shoal/cluster/clustertest/memnet"
 	"github.com/shoalmq/shoal/cluster/internal/faults"
-	"github.com/shoalmq/shoal/internal/base/advice"
+	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 )
 
@@ -94,7 +94,7 @@ func TestNodeAsksForARestartWhenItsDiskWorksAgain(t *testing.T) {
 			time.Sleep(5 * time.Second)
 			reason := n.Report().Reason
 			require.Contains(t, reason, "restart")
-			require.Equal(t, needsRestart, advice.NeedsRestart(reason), reason)
+			require.Equal(t, needsRestart, errs.NeedsRestart(reason), reason)
 			require.Contains(t, lines.String(), reason)
 			fails.Store(false)
 		}

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 )
 
 // onLoopback starts three nodes with real sockets, on ports that the system chooses.
@@ -49,7 +51,7 @@ func stopNodes(t testing.TB, nodes []*node) {
 }
 
 func TestLoopback(t *testing.T) {
-	for _, overGRPC := range []bool{false, true} {
+	for _, overGRPC := range longtest.Or(t, []bool{false}, []bool{false, true}) {
 		t.Run(fmt.Sprintf("RaftOverGRPC=%v", overGRPC), func(t *testing.T) {
 			t.Parallel()
 			dir := t.TempDir()

@@ -16,7 +16,7 @@ type Status struct {
 	Leader string
 	// Nodes are the members of the cluster, sorted by name.
 	Nodes []shoal.Node
-	// Voters are the names of the nodes that vote, sorted. They include nodes that are away and
+	// Voters are the names of the nodes that vote, sorted. They include nodes that are offline and
 	// have not lost their vote; see Config.Voters.
 	Voters []string
 	// Missing are the voters that this node cannot see. Majority is how many voters the cluster
@@ -32,9 +32,9 @@ type Status struct {
 	Reason string
 	// Serving reports whether this node holds a lease.
 	Serving bool
-	// Level is the version of the formats in which the nodes communicate: the newest that all
-	// of them support, including those that are away. See the section Restarts and upgrades of
-	// the package documentation.
+	// Level is the version of the formats in which the nodes communicate: the newest that all of
+	// them support, including those that are offline. See the section Restarts and upgrades of the
+	// package documentation.
 	Level int
 	// AppliedIndex is the index of the last log entry that this node has applied.
 	AppliedIndex uint64

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -126,10 +127,7 @@ func (c Config) validateReachable(bad func(field, format string, args ...any)) {
 	if _, own := c.Network.(network.Real); !own {
 		return // the addresses of another Network may have another meaning
 	}
-	announced := c.AdvertiseIP
-	if announced == "" {
-		announced = c.BindIP
-	}
+	announced := cmp.Or(c.AdvertiseIP, c.BindIP)
 	ip, err := netip.ParseAddr(announced)
 	if err != nil || !ip.IsLoopback() {
 		return

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/shoalmq/shoal/cluster/internal/nodecodec"
+	"github.com/shoalmq/shoal/cluster/internal/format"
 )
 
 // Two nodes join while the removal of a voter is not committed yet, so that no other change is
@@ -46,7 +46,7 @@ func TestNoMoreVotersThanMay(t *testing.T) {
 			wg.Go(func() {
 				time.Sleep(50 * time.Millisecond)
 				const nodeUp = 2
-				request := nodecodec.Append(binary.AppendUvarint([]byte{1, nodeUp}, 1<<40),
+				request := format.AppendNode(binary.AppendUvarint([]byte{1, nodeUp}, 1<<40),
 					runningOf(n.Cluster).self)
 				_, err := runningOf(leader.Cluster).log.Control(ctx, name, request)
 				assert.NoError(t, err)
@@ -57,9 +57,9 @@ func TestNoMoreVotersThanMay(t *testing.T) {
 	})
 }
 
-// One of three nodes is lost, and another one is told to leave for good. The last one could not go
-// on alone, so the other one keeps its vote, and its error says what to do. The cluster works again
-// as soon as that node is back.
+// One of three nodes is lost, and another one is told to leave permanently. The last one could not
+// go on alone, so the other one keeps its vote, and its error says what to do. The cluster works
+// again as soon as that node is back.
 func TestNodeThatIsNeededDoesNotLeaveForGood(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		onDisk(t, w)
@@ -72,7 +72,7 @@ func TestNodeThatIsNeededDoesNotLeaveForGood(t *testing.T) {
 		w.formed("c01", "c02")
 		c02 := w.nodes["c02"]
 		c02.LeaveOnClose()
-		require.ErrorContains(t, c02.Close(), "no majority while [c03] are away")
+		require.ErrorContains(t, c02.Close(), "no majority while [c03] are offline")
 		c02.cancel()
 		require.NoError(t, <-c02.done)
 		w.start("c02")
@@ -102,8 +102,8 @@ func TestNodeSaysWhetherItRestartsOrLeaves(t *testing.T) {
 			w.nodes[name].stop(t)
 			delete(w.nodes, name)
 		}
-		require.Equal(t, 1, said.count("has left for good"))
-		require.Equal(t, 1, said.count("has left for good node=c03"))
+		require.Equal(t, 1, said.count("has left permanently"))
+		require.Equal(t, 1, said.count("has left permanently node=c03"))
 		require.Equal(t, 1, said.count("stops for a restart"))
 		require.Equal(t, 1, said.count("stays a member of the cluster node=c02"))
 	})

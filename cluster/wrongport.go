@@ -28,7 +28,7 @@ func (c *Cluster) wrongPort(ctx context.Context) string {
 	for i, addr := range unreached {
 		host, p, _ := net.SplitHostPort(addr)
 		port, err := strconv.Atoi(p)
-		if err != nil { // it is not an address; see probe.Unfound
+		if err != nil { // it is not an address; see roster.Prober.Unreached
 			continue
 		}
 		peerPorts := []int{port, port + peerAboveGossip - raftAboveGossip}

@@ -15,14 +15,15 @@ for arch in "$@"; do
 	esac
 done
 
-# A tag is the version. Any other commit follows the last tag, in the order of their times.
+# A tag is the version. Any other commit follows the release that the source names, in the order of
+# their times.
 if [ -z "${VERSION:-}" ]; then
 	if ! git rev-parse --quiet --verify HEAD >/dev/null; then
 		echo 'dist.sh: this is no git checkout; name the version, as in make dist VERSION=1.0.0' >&2
 		exit 2
 	fi
 	if ! VERSION=$(git describe --tags --match 'v[0-9]*' --exact-match 2>/dev/null); then
-		last=$(git describe --tags --match 'v[0-9]*' --abbrev=0 2>/dev/null || echo 0.0.0)
+		last=$(sed -n 's/^const Number = "\(.*\)"$/\1/p' internal/base/release/release.go)
 		VERSION=$last+git$(TZ=UTC git log -1 --format=%cd.%h --date=format-local:%Y%m%d%H%M%S)
 	fi
 fi

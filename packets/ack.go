@@ -49,10 +49,10 @@ func (p *ack) append(dst []byte, t Type, v Version) ([]byte, error) {
 	return p.Properties.append(b, size), nil
 }
 
-// AppendAck appends a PUBACK, PUBREC, PUBREL or PUBCOMP without properties, in the shortest
-// form. It does not check its arguments: t must be one of these types, id must not be 0, and
-// code must be allowed for t. MQTT 3 packets do not contain the code. It does not allocate if
-// dst has room for 5 bytes.
+// AppendAck appends a PUBACK, PUBREC, PUBREL or PUBCOMP without properties, in the shortest form.
+// It does not check its arguments: t must be one of these types, id must not be 0, and code must be
+// allowed for t. MQTT 3 packets do not contain the code. It does not allocate if dst has space for
+// 5 bytes.
 func AppendAck(dst []byte, t Type, v Version, id uint16, code ReasonCode) []byte {
 	first := byte(t)<<4 | ackFlags(t)
 	if v != V5 || code == Success {

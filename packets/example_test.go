@@ -8,8 +8,8 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// A program that reads from a connection appends the received data to a buffer, and decodes one
-// packet after another from its beginning.
+// An application that reads from a connection appends the received data to a buffer, and decodes
+// one packet after another from its start.
 func Example() {
 	buf, err := (&packets.Publish{
 		QoS: 1, PacketID: 10, TopicName: "a/b", Payload: []byte("hello"),

@@ -61,7 +61,7 @@ func (p *Publish) failNoTopic(f *fault) {
 	f.failEmpty(fieldTopicName)
 }
 
-// Append implements Packet. It does not allocate if dst has room for Size bytes.
+// Append implements Packet. It does not allocate if dst has space for Size bytes.
 func (p *Publish) Append(dst []byte, v Version) ([]byte, error) {
 	b, err := p.AppendHeader(dst, v)
 	if err != nil {

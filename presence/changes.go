@@ -99,12 +99,7 @@ func (c *changes) flush(ctx context.Context) error {
 	c.next.done = append(c.next.done, done)
 	c.mu.Unlock()
 	c.wake()
-	select {
-	case <-done:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
+	return syncx.Await(ctx, done)
 }
 
 const (

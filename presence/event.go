@@ -23,7 +23,7 @@ type Event struct {
 	Online bool   `json:"online"`
 	User   string `json:"user"` // the Name of the Principal
 	Node   string `json:"node"` // of the connection; "" without a cluster
-	// Time is when the connection began or ended, by the clock of its node. With NodeDown, it is
+	// Time is when the connection started or ended, by the clock of its node. With NodeDown, it is
 	// when another node noticed that.
 	Time   time.Time `json:"time"`
 	Reason Reason    `json:"reason"`
@@ -77,7 +77,7 @@ func reasonOf(e *shoal.DisconnectedEvent) Reason {
 
 const (
 	tableName = "shoal.presence"
-	// clientPrefix begins the keys of the clients' records.
+	// clientPrefix starts the keys of the clients' records.
 	clientPrefix = "c/"
 	// maxKeyID is the longest ClientID that is its own key. A longer one is cut, and gets its hash.
 	maxKeyID = 900
@@ -91,7 +91,7 @@ func keyOf(clientID string) string {
 	return keyPrefix(clientID) + hex.EncodeToString(sum[:])
 }
 
-// keyPrefix returns how the keys of all ClientIDs with a prefix begin.
+// keyPrefix returns how the keys of all ClientIDs with a prefix start.
 func keyPrefix(prefix string) string {
 	if len(prefix) > maxKeyID {
 		prefix = strings.ToValidUTF8(prefix[:maxKeyID], "")

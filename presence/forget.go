@@ -10,7 +10,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/syncx"
 )
 
-// The record of an offline client stays for a while, for watchers that begin later.
+// The record of an offline client stays for a while, for watchers that start later.
 const (
 	keepOffline = time.Hour
 	// maxOffline is the number of such records above which they stay only for forgetInterval.

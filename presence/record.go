@@ -81,7 +81,7 @@ func (r *recorder) correct(ctx context.Context, changed round) (wrong bool, err 
 		wrong = wrong || len(list) > 0
 		_, err = r.table.Put(ctx, list...)
 		if shoal.ReasonCodeOf(err, packets.Success) == packets.QuotaExceeded {
-			// There is no room for further clients, but those with a record can still go offline.
+			// There is no space for further clients, but those with a record can still go offline.
 			full = err
 			_, err = r.table.Put(ctx, slices.DeleteFunc(list, isNew)...)
 		}
@@ -169,7 +169,7 @@ func (r *recorder) corrections(ctx context.Context, keys []string,
 	return list, rest, nil
 }
 
-// mayKeepOffline reports whether there is room for the record of an offline client, and counts it.
+// mayKeepOffline reports whether there is space for the record of an offline client, and counts it.
 func (r *recorder) mayKeepOffline(e *Event) bool {
 	if time.Since(r.excessSince) >= forgetInterval {
 		r.excess = 0

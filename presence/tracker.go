@@ -13,7 +13,6 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/base/memory"
-	"github.com/shoalmq/shoal/internal/base/startup"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 )
 
@@ -25,8 +24,8 @@ type Config struct {
 	Logger  *slog.Logger // default: slog.Default
 }
 
-// Tracker records the connections of one node, and lets the program watch those of all nodes. Pass
-// it to [shoal.WithHook]. Its methods may be called concurrently.
+// Tracker records the connections of one node, and lets the application watch those of all nodes.
+// Pass it to [shoal.WithHook]. Its methods may be called concurrently.
 type Tracker struct {
 	cfg     Config
 	changes *changes      // for record
@@ -34,7 +33,7 @@ type Tracker struct {
 	unnamed atomic.Uint64 // counts the watchers without a Name
 
 	// state is loaded when the next fields are set, and the records of the last run are corrected.
-	state  *startup.State
+	state  *inventory.Startup
 	broker *shoal.Broker
 	table  *shoal.Table
 	memory *memory.Budget
@@ -62,7 +61,7 @@ func New(c Config) *Tracker {
 	c.Logger = cmp.Or(c.Logger, slog.Default())
 	return &Tracker{
 		cfg: c, changes: newChanges(), local: make(map[string]localClient),
-		state: startup.New(errNoHook),
+		state: inventory.NewStartup(errNoHook),
 	}
 }
 
@@ -132,7 +131,7 @@ func (t *Tracker) newEvent(c *shoal.ClientInfo, why Reason) Event {
 	return e
 }
 
-// step is the least by which a Number rises in the table. It leaves room for the event that a
+// step is the least by which a Number rises in the table. It leaves space for the event that a
 // watcher makes when a record has gone, as after a restore.
 const step = 2
 

@@ -20,11 +20,11 @@ import (
 type WatchOptions struct {
 	Prefix string // of the ClientIDs
 	// Name makes the watcher run once for the cluster. Call Watch with the same Name on each node:
-	// one is active, and if its node fails, another one begins with the present state. A Name
+	// one is active, and if its node fails, another one starts with the present state. A Name
 	// consists of letters, digits and the characters - _ .
 	Name string
-	// Known returns the Numbers of the clients that are online for all that the program knows, such
-	// as the rows of its database, by ClientID. It is called whenever the watcher begins. Those of
+	// Known returns the Numbers of the clients that the application believes to be online, by
+	// ClientID, for example from its database. It is called whenever the watcher starts. Clients of
 	// which the broker has no record go offline with the reason [Unknown]. Without Known they would
 	// stay online if the broker has lost its data, or if no watcher has run for an hour.
 	Known func(ctx context.Context) (map[string]uint64, error)
@@ -35,9 +35,9 @@ type WatchOptions struct {
 // returns the error of ctx or [shoal.ErrClosed]. Call it in the Run of a [shoal.Service].
 //
 // If fn returns an error or panics, it gets that client's last event again after a pause. The other
-// clients go on, and the status has a problem meanwhile. A watcher that is slow delays no client.
-// It skips events, but gets the last one of each client, unless that has come and gone more than an
-// hour ago.
+// clients go on, and the status reports a problem meanwhile. A watcher that is slow delays no
+// client. It skips events, but gets the last one of each client, unless the client came and went
+// more than an hour ago.
 func (t *Tracker) Watch(ctx context.Context, o WatchOptions,
 	fn func(ctx context.Context, e Event) error,
 ) error {
@@ -71,10 +71,10 @@ func (t *Tracker) Watch(ctx context.Context, o WatchOptions,
 	return cmp.Or(ctx.Err(), shoal.ErrClosed)
 }
 
-// refusalPause follows each event that the program refuses, to spare a database that fails.
+// refusalPause follows each event that the application refuses, to spare a database that fails.
 const refusalPause = time.Millisecond
 
-// watch runs a watcher of the program until ctx ends.
+// watch runs a watcher of the application until ctx ends.
 func (t *Tracker) watch(ctx context.Context, o WatchOptions, fn func(context.Context, Event) error,
 	report func(error),
 ) error {
@@ -111,7 +111,8 @@ type watcher struct {
 	told map[string]toldEvent
 	// handled is the version up to which an earlier watcher has handled the records.
 	handled uint64
-	// refused has the keys whose last event the program has refused, and refusal the last reason.
+	// refused has the keys whose last event the application has refused, and refusal the last
+	// reason.
 	refused map[string]struct{}
 	refusal error
 }
@@ -244,7 +245,7 @@ func (w *watcher) tell(ctx context.Context, records []shoal.Record) error {
 	return ctx.Err()
 }
 
-// next returns the event for a record, and what the program knows after it. The event has the
+// next returns the event for a record, and what the application knows after it. The event has the
 // Number 0 if there is nothing new.
 func (w *watcher) next(r shoal.Record) (Event, toldEvent) {
 	e := decode(r)
@@ -265,7 +266,7 @@ func (w *watcher) next(r shoal.Record) (Event, toldEvent) {
 	if e.Online {
 		now.clientID = e.ClientID
 	} else if e.Number < before.number {
-		// A restore has brought an older record back, whose event the program would ignore.
+		// A restore has brought an older record back, whose event the application would ignore.
 		e.Number = before.number + 1
 		now.number = e.Number
 	}

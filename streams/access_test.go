@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/streams"
@@ -55,6 +56,7 @@ func (s *system) login(node int, id, user string) *mqtttest.Client {
 }
 
 func TestHistoryIsARightOfItsOwn(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	on(t, func(t *testing.T, s *system) {
 		r := &rules{allowed: []string{"#"}}
 		s.options = func(*streams.Streams) []shoal.Option {
@@ -84,7 +86,8 @@ func TestHistoryIsARightOfItsOwn(t *testing.T) {
 	}, single, disks)
 }
 
-// What waits in the queue of a slow reader obeys a change of its rights too.
+// What waits in the queue of a slow reader obeys a change of its permissions
+// too.
 func TestRightsApplyToMessagesThatWait(t *testing.T) {
 	on(t, func(t *testing.T, s *system) {
 		r := &rules{allowed: []string{"#", "$stream/#"}}
@@ -108,6 +111,7 @@ func TestRightsApplyToMessagesThatWait(t *testing.T) {
 }
 
 func TestEachTenantHasItsOwnHistory(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	onAll(t, func(t *testing.T, s *system) {
 		var manager *tenants.Manager
 		s.config = limited(0, 10_000)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/admin"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/streams"
 )
@@ -60,6 +61,7 @@ func TestNoMessageIsReadBeforeItIsStored(t *testing.T) {
 }
 
 func TestRestoreKeepsThePositions(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	onAll(t, func(t *testing.T, s *system) {
 		s.config = limited(0, 200_000)
 		s.start()
@@ -138,6 +140,7 @@ func TestBackupByHTTPKeepsThePositions(t *testing.T) {
 
 // A stream is added with one restart after another, and then gets other filters in the same way.
 func TestRollingChanges(t *testing.T) {
+	longtest.Only(t, "it simulates a cluster for a long time")
 	on(t, func(t *testing.T, s *system) {
 		s.config = configOf()
 		s.start()
@@ -169,6 +172,7 @@ func TestRollingChanges(t *testing.T) {
 }
 
 func TestAStreamKeepsWhatAnyNodeAsksFor(t *testing.T) {
+	longtest.Only(t, "it simulates a cluster for a long time")
 	on(t, func(t *testing.T, s *system) {
 		s.with(shoal.WithAuthenticator(&rules{}))
 		s.config = configOf(streams.Stream{Name: "readings", Filters: []string{"old/#"}, MaxAge: time.Hour})

@@ -10,10 +10,10 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/broker/monitor"
 	"github.com/shoalmq/shoal/internal/broker/stream"
-	"github.com/shoalmq/shoal/internal/broker/streamname"
-	"github.com/shoalmq/shoal/internal/broker/view"
-	"github.com/shoalmq/shoal/internal/state/cursor"
+	"github.com/shoalmq/shoal/internal/state/naming"
+	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -91,7 +91,7 @@ func (cs *clients) storeCursors() {
 }
 
 // ReservedTopics implements [shoal.TopicReserver].
-func (*Streams) ReservedTopics() []string { return []string{streamname.Level} }
+func (*Streams) ReservedTopics() []string { return []string{naming.StreamLevel} }
 
 // InterceptConnect implements [shoal.ConnectInterceptor]. It creates the histories of a new tenant.
 //
@@ -125,18 +125,18 @@ func (p *parts) CheckSubscription(filter string) error {
 			Reason:     "a stream cannot be read by a shared subscription",
 		}
 	}
-	f, ok := streamname.Parse(filter)
+	f, ok := naming.ParseStreamFilter(filter)
 	switch {
 	case !ok:
 		return nil
 	case misplacedStart.MatchString(f.Topics):
 		return badFilter("one start, with its $, follows the name of the stream and any %s, as in "+
-			"$stream/NAME/$last=100/FILTER", streamname.FullLevel)
+			"$stream/NAME/$last=100/FILTER", naming.FullLevel)
 	case p.counters[f.Stream] == nil:
 		return badFilter("there is no stream %.80q", f.Stream)
 	case f.Topics == "":
 		return badFilter("with %s, the filter must end with the topics to read, such as /#",
-			streamname.FullLevel)
+			naming.FullLevel)
 	}
 	if err := checkKept(f.Topics); err != nil {
 		return badFilter("%v", err)
@@ -146,7 +146,7 @@ func (p *parts) CheckSubscription(filter string) error {
 }
 
 func readsStream(filter, _ string) bool {
-	_, ok := streamname.Parse(filter)
+	_, ok := naming.ParseStreamFilter(filter)
 	return ok
 }
 
@@ -163,10 +163,10 @@ func (cs *clients) prepare(ctx context.Context, info *shoal.ClientInfo, filter, 
 		return err
 	}
 	existing := rp.session.Subscriptions(readsStream)
-	exists := slices.ContainsFunc(existing, func(sub view.ClientSubscription) bool {
+	exists := slices.ContainsFunc(existing, func(sub monitor.ClientSubscription) bool {
 		return sub.TopicFilter == filter
 	})
-	var c *cursor.Cursor
+	var c *core.Cursor
 	if exists {
 		c, err = rp.storedCursor()
 	} else if !cs.hasRoomFor(info.ClientID, rp.holder, len(existing)) {
@@ -203,7 +203,7 @@ func (cs *clients) hasRoomFor(clientID string, h holder, subscriptions int) bool
 	return subscriptions < maxPerClient && cs.p.places.mayTake(h, max(pending, 0))
 }
 
-// Subscribed implements [shoal.SubscriptionObserver]. It begins the replay.
+// Subscribed implements [shoal.SubscriptionObserver]. It starts the replay.
 //
 //go:noinline
 func (s *Streams) Subscribed(e shoal.SubscribedEvent) {

@@ -11,12 +11,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/streams"
 )
 
 func TestReplayGoesOnLiveWithoutGapOrCopy(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	onAll(t, func(t *testing.T, s *system) {
 		s.start()
 		s.fill(0, 2000, 4)
@@ -44,6 +46,7 @@ func TestReplayGoesOnLiveWithoutGapOrCopy(t *testing.T) {
 }
 
 func TestStartsOfClients(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	on(t, func(t *testing.T, s *system) {
 		s.start()
 		s.fill(0, 2, 1)
@@ -145,6 +148,7 @@ func receiveThrough(c *mqtttest.Client, seen []string, last string) []string {
 }
 
 func TestPersistentSessionResumesOnAnyNode(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	onAll(t, func(t *testing.T, s *system) {
 		s.start()
 		s.fill(0, 10, 3)
@@ -206,6 +210,7 @@ func TestAnotherOffsetBeginsAgain(t *testing.T) {
 }
 
 func TestASlowClientHoldsNobodyUpAndIsToldOfTheGap(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	on(t, func(t *testing.T, s *system) {
 		s.config = limited(0, 300_000)
 		s.start()
@@ -235,6 +240,7 @@ func TestASlowClientHoldsNobodyUpAndIsToldOfTheGap(t *testing.T) {
 
 // The reader would otherwise go on at its old position, and miss what the new stream has before it.
 func TestTheReaderOfADeletedStreamBeginsAgain(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	on(t, func(t *testing.T, s *system) {
 		s.start()
 		s.fill(0, 50, 1)

@@ -11,12 +11,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/streams"
 )
 
 func TestLimitsOfQueuesCostAReaderNothing(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	for name, limit := range map[string]shoal.Option{
 		"total":       shoal.WithTotalLimits(shoal.TotalLimits{QueuedBytes: 60 << 10}),
 		"drop-oldest": shoal.WithLimits(shoal.Limits{QueuedMessages: 600, WhenFull: shoal.QueueDropOldest}),
@@ -80,6 +82,7 @@ func TestMessagesInFlightAreSentAgain(t *testing.T) {
 }
 
 func TestRightsAreDecidedWhenAMessageLeaves(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	on(t, func(t *testing.T, s *system) {
 		all := []string{"$stream/readings/#", "devices/#"}
 		r := &rules{allowed: all}
@@ -101,6 +104,7 @@ func TestRightsAreDecidedWhenAMessageLeaves(t *testing.T) {
 }
 
 func TestAgeIsDecidedWhenAMessageLeaves(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	on(t, func(t *testing.T, s *system) {
 		s.config = configOf(streams.Stream{Name: "readings", Filters: readings.Filters, MaxAge: 20 * time.Second})
 		s.start()
@@ -124,6 +128,7 @@ func TestAgeIsDecidedWhenAMessageLeaves(t *testing.T) {
 }
 
 func TestTheReaderOfAnEmptyStreamIsTold(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	onAll(t, func(t *testing.T, s *system) {
 		s.config = configOf(streams.Stream{Name: "readings", Filters: readings.Filters, MaxAge: 10 * time.Second})
 		s.start()
@@ -166,6 +171,7 @@ func TestAStartInTheFuture(t *testing.T) {
 }
 
 func TestTopicsThatMatchTheFilter(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	on(t, func(t *testing.T, s *system) {
 		s.config = configOf(streams.Stream{Name: "readings", Filters: []string{"#"}, MaxAge: 10 * time.Second})
 		s.with(shoal.WithAuthenticator(&rules{allowed: []string{"$stream/readings/#", "site/devices/+/heat"}}))

@@ -4,13 +4,13 @@ import (
 	"context"
 
 	"github.com/shoalmq/shoal/internal/broker/stream"
-	"github.com/shoalmq/shoal/internal/broker/streamname"
+	"github.com/shoalmq/shoal/internal/state/naming"
 )
 
 // Clear empties the history of no tenant, as an operator could before 0.10. The history must be on
 // the node of s.
 func Clear(ctx context.Context, s *Streams, stream string) error {
-	session, err := partsOf(s).engine.OwnedSession(ctx, streamname.SessionID(stream, ""))
+	session, err := partsOf(s).engine.OwnedSession(ctx, naming.StreamID(stream, ""))
 	if err == nil {
 		_, err = session.ClearQueue(ctx)
 	}
@@ -26,7 +26,7 @@ func PositionsAfresh(ctx context.Context, s *Streams, name string) (list []uint6
 		Streams: map[string]stream.Stream{name: wanted}, Restoring: p.isRestoring,
 	})
 	page, err := store.Read(ctx, &stream.Request{
-		SessionID: streamname.SessionID(name, ""), Limit: stream.PageLen,
+		SessionID: naming.StreamID(name, ""), Limit: stream.PageLen,
 	})
 	if err != nil {
 		return nil, err

@@ -17,12 +17,12 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/inproc"
 	"github.com/shoalmq/shoal/internal/broker/stream"
-	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
-	"github.com/shoalmq/shoal/internal/state/cursor"
+	"github.com/shoalmq/shoal/internal/state/naming"
+	core "github.com/shoalmq/shoal/internal/state/session"
 )
 
-// feed is the consumers.Feed of a Handler. The handler's session has a subscription with a cursor
+// feed is the wiring.Feed of a Handler. The handler's session has a subscription with a cursor
 // for each history that it reads. A follower reads that history, and offers its messages.
 type feed struct {
 	p            *parts
@@ -60,7 +60,7 @@ func (p *parts) newFeed(h *handler) (*feed, error) {
 }
 
 // cursorFilter returns the filter of the subscription with the cursor for a tenant's history.
-// Nobody publishes to it. The cursor for allTenants only says that the handler has begun.
+// Nobody publishes to it. The cursor for allTenants only says that the handler has started.
 func (f *feed) cursorFilter(tenant string) string {
 	if tenant == allTenants {
 		return engine.ReservedPrefix + "position/" + f.stream + "/all/tenants"
@@ -71,7 +71,7 @@ func (f *feed) cursorFilter(tenant string) string {
 // lastSaveTimeout limits the saving of a position after the context of its reader has ended.
 const lastSaveTimeout = 2 * time.Second
 
-// Run implements consumers.Feed.
+// Run implements wiring.Feed.
 func (f *feed) Run(ctx context.Context, sub *inproc.Subscription) {
 	s := f.p.engine.Sessions().Peek(sub.ClientID())
 	if s == nil {
@@ -93,12 +93,12 @@ func (f *feed) Run(ctx context.Context, sub *inproc.Subscription) {
 	}
 }
 
-// Reads implements consumers.Feed.
-func (f *feed) Reads() streamname.Filter {
-	return streamname.Filter{Tenant: f.tenant, Stream: f.stream, Topics: cmp.Or(f.topics, "#")}
+// Reads implements wiring.Feed.
+func (f *feed) Reads() naming.StreamFilter {
+	return naming.StreamFilter{Tenant: f.tenant, Stream: f.stream, Topics: cmp.Or(f.topics, "#")}
 }
 
-// Lag implements consumers.Feed.
+// Lag implements wiring.Feed.
 func (f *feed) Lag() (lag time.Duration) {
 	now := f.p.engine.Clock().Wall()
 	for _, fl := range f.allFollowers() {
@@ -109,7 +109,7 @@ func (f *feed) Lag() (lag time.Duration) {
 	return lag
 }
 
-// Problem implements consumers.Feed.
+// Problem implements wiring.Feed.
 func (f *feed) Problem() string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -180,7 +180,7 @@ func (t *feedTurn) step(ctx context.Context) error {
 	if err := errors.Join(all...); err != nil || t.tenant != allTenants || hasBegun {
 		return err
 	}
-	return t.session.PutCursor(t.cursorFilter(allTenants), new(cursor.Cursor), nil)
+	return t.session.PutCursor(t.cursorFilter(allTenants), new(core.Cursor), nil)
 }
 
 // subscribe gives the session a subscription for each history to read, and returns their tenants.
@@ -207,12 +207,12 @@ func (t *feedTurn) subscribe(ctx context.Context) (tenants []string, err error) 
 // listTenants returns the sorted tenants that have a history or a cursor, and are not deleted. A
 // list of sessions may lack one that is moving.
 func (t *feedTurn) listTenants(ctx context.Context) (tenants []string, _ error) {
-	histories, err := inventory.Of(t.p.b).Histories(ctx, streamname.SessionPrefix)
+	histories, err := inventory.Of(t.p.b).Histories(ctx, naming.StreamPrefix)
 	if err != nil {
 		return nil, err
 	}
 	for _, h := range histories {
-		if name, tenant, _ := streamname.SplitSession(h.ClientID); name == t.stream {
+		if name, tenant, _ := naming.SplitStreamID(h.ClientID); name == t.stream {
 			tenants = append(tenants, tenant)
 		}
 	}
@@ -246,8 +246,8 @@ func (f *feed) setFollower(tenant string, next *follower) {
 	}
 }
 
-// newFollower returns a follower at the cursor of a history. Without one, it begins where the query
-// says, or with the oldest message if the history is new to a handler that has begun before.
+// newFollower returns a follower at the cursor of a history. Without one, it starts where the query
+// says, or with the oldest message if the history is new to a handler that has started before.
 func (t *feedTurn) newFollower(ctx context.Context, tenant string, hasBegun bool,
 ) (*follower, error) {
 	filter := t.topics
@@ -293,7 +293,7 @@ func (t *feedTurn) startFollower(ctx context.Context, tenant string, fl *followe
 }
 
 func (t *feedTurn) firstCursor(ctx context.Context, r *reader, hasBegun bool,
-) (*cursor.Cursor, error) {
+) (*core.Cursor, error) {
 	start, _ := t.query.start()
 	c, err := r.newCursor(ctx, start, "")
 	wantsAll := hasBegun && start.Kind != stream.FromTime
@@ -330,12 +330,12 @@ func (t *feedTurn) save(fl *follower) (isCurrent bool, err error) {
 		return false, nil
 	}
 	if position := fl.position(); position != stored.Position {
-		err = t.put(fl, &cursor.Cursor{Position: position, Data: stored.Data})
+		err = t.put(fl, &core.Cursor{Position: position, Data: stored.Data})
 	}
 	return true, err
 }
 
-func (t *feedTurn) put(fl *follower, c *cursor.Cursor) error {
+func (t *feedTurn) put(fl *follower, c *core.Cursor) error {
 	if err := t.session.PutCursor(fl.filter, c.Clone(), nil); err != nil {
 		return err
 	}

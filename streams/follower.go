@@ -7,10 +7,9 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/broker/handling"
 	"github.com/shoalmq/shoal/internal/broker/inproc"
 	"github.com/shoalmq/shoal/internal/broker/stream"
-	"github.com/shoalmq/shoal/internal/state/cursor"
+	core "github.com/shoalmq/shoal/internal/state/session"
 )
 
 // follower offers the messages of one history to a handler.
@@ -22,7 +21,7 @@ type follower struct {
 	offering *atomic.Int32
 
 	// These belong to the goroutine of the feed.
-	cursor *cursor.Cursor // as it was stored last
+	cursor *core.Cursor // as it was stored last
 	cancel context.CancelFunc
 	done   chan struct{}
 
@@ -80,14 +79,7 @@ func (fl *follower) run(ctx context.Context, t *feedTurn) {
 	}
 }
 
-func (fl *follower) hasEnded() bool {
-	select {
-	case <-fl.done:
-		return true
-	default:
-		return false
-	}
-}
+func (fl *follower) hasEnded() bool { return syncx.IsClosed(fl.done) }
 
 // position returns where the handler goes on after a restart.
 func (fl *follower) position() uint64 {
@@ -109,7 +101,7 @@ func (fl *follower) oldestArrival() int64 {
 	return 0
 }
 
-// offer gives the handler a message. It returns when there is room for the next one, or false when
+// offer gives the handler a message. It returns when there is space for the next one, or false when
 // ctx has ended.
 func (fl *follower) offer(ctx context.Context, sub *inproc.Subscription, m stream.Message) bool {
 	o := &offer{fl: fl, from: fl.next, arrived: m.ArrivedAt(), bytes: m.Cost()}
@@ -121,12 +113,11 @@ func (fl *follower) offer(ctx context.Context, sub *inproc.Subscription, m strea
 	fl.bytes += o.bytes
 	fl.next = m.Position + 1
 	fl.mu.Unlock()
-	stamp := inproc.Stamp{ID: m.ID, Arrived: o.arrived}
-	sub.Offer(withPosition(m, fl.feed.p.engine.Nano()), stamp, false, o)
+	sub.Offer(withPosition(m, fl.feed.p.engine.Nano()), inproc.StampOf(m.Message), false, o)
 	return fl.await(ctx, func() bool {
 		shares := max(1, int(fl.offering.Load()))
 		most := max(1, fl.feed.window/shares)
-		return len(fl.offers) < most && fl.bytes < handling.WindowBytes/shares
+		return len(fl.offers) < most && fl.bytes < inproc.WindowBytes/shares
 	})
 }
 

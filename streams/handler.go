@@ -9,19 +9,18 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/engine"
-	"github.com/shoalmq/shoal/internal/broker/handling"
 	"github.com/shoalmq/shoal/internal/broker/inproc"
 	"github.com/shoalmq/shoal/internal/broker/stream"
-	"github.com/shoalmq/shoal/internal/operate/consumers"
+	"github.com/shoalmq/shoal/internal/operate/wiring"
 	"github.com/shoalmq/shoal/packets"
 )
 
 // Handler returns a service for [shoal.WithService] that gives handle the messages of a stream, one
-// after another and on one node at a time. It begins where q says, and always follows. From then on
+// after another and on one node at a time. It starts where q says, and always follows. From then on
 // the broker remembers its position under the name, and it goes on there after a restart or a
-// failover. To begin again, give it another name.
+// failover. To start again, give it another name.
 //
-// For the histories of all tenants, begin q.Filter with shoal.TenantPrefix("+"), and leave out
+// For the histories of all tenants, start q.Filter with shoal.TenantPrefix("+"), and leave out
 // q.From. A tenant that comes later is read from its oldest message on.
 //
 // handle is called like the function of [shoal.WithSubscription]. After an error or a panic it gets
@@ -40,7 +39,7 @@ func (s *Streams) Handler(name, stream string, q Query,
 ) shoal.Service {
 	p := partsOf(s)
 	h := handler{name: name, stream: stream, query: q}
-	h.options, h.mistake = handling.New(false, opts)
+	h.options, h.mistake = inproc.NewHandlerOptions(false, opts)
 	if handle != nil {
 		h.handle = func(ctx context.Context, items []*inproc.Item) error {
 			return handle(ctx, p.messageOf(items[0]))
@@ -58,7 +57,7 @@ func (s *Streams) BatchHandler(name, stream string, q Query,
 ) shoal.Service {
 	p := partsOf(s)
 	h := handler{name: name, stream: stream, query: q}
-	h.options, h.mistake = handling.New(true, opts)
+	h.options, h.mistake = inproc.NewHandlerOptions(true, opts)
 	if handle != nil {
 		h.handle = func(ctx context.Context, items []*inproc.Item) error {
 			batch := make([]Message, len(items))
@@ -76,7 +75,7 @@ type handler struct {
 	name, stream string
 	query        Query
 	handle       inproc.Handler
-	options      handling.Options
+	options      inproc.HandlerOptions
 	mistake      error // in the options
 }
 
@@ -102,7 +101,7 @@ func (p *parts) serviceOf(h *handler) shoal.Service {
 		if err := h.check(); err != nil {
 			return err
 		}
-		c := p.consumers.Add(consumers.Config{
+		c := p.consumers.Add(wiring.ConsumerConfig{
 			Name: h.name, Filters: []string{cmp.Or(h.query.Filter, "#")}, Feed: f,
 			Handle: h.handle, Options: h.options,
 		})

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/streams"
 )
 
@@ -50,6 +51,7 @@ func (s *system) withHandler(q streams.Query, before func(context.Context, strea
 }
 
 func TestAHandlerSetsAMessageAside(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	on(t, func(t *testing.T, s *system) {
 		var seen sync.Map
 		handled := s.withHandler(streams.Query{}, func(_ context.Context, m streams.Message) error {
@@ -72,6 +74,7 @@ func TestAHandlerSetsAMessageAside(t *testing.T) {
 }
 
 func TestAHandlerForAllTenants(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	on(t, func(t *testing.T, s *system) {
 		s.start()
 		publish := func(tenant, payload string) { s.publish(1, shoal.TenantPrefix(tenant)+"devices/0", payload) }
@@ -91,6 +94,7 @@ func TestAHandlerForAllTenants(t *testing.T) {
 }
 
 func TestTheStatusNamesAHandlerInTrouble(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	on(t, func(t *testing.T, s *system) {
 		s.config = configOf(streams.Stream{Name: "readings", Filters: readings.Filters, MaxAge: 70 * time.Second})
 		goOn := make(chan struct{})
@@ -118,6 +122,7 @@ func TestTheStatusNamesAHandlerInTrouble(t *testing.T) {
 
 // The handler of the new broker runs during the restore, and has found its stream empty.
 func TestAHandlerGoesOnWhereItWasInTheBackup(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	for _, q := range []streams.Query{{}, {Last: 100}} {
 		on(t, func(t *testing.T, s *system) {
 			handled := s.withHandler(q, func(ctx context.Context, m streams.Message) error {
@@ -149,6 +154,7 @@ func TestAHandlerGoesOnWhereItWasInTheBackup(t *testing.T) {
 }
 
 func TestABatchHandlerGoesOnAtTheOldestMessageThatIsNotHandled(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	on(t, func(t *testing.T, s *system) {
 		var mu sync.Mutex
 		var handled []string
@@ -202,6 +208,7 @@ func TestABatchHandlerGoesOnAtTheOldestMessageThatIsNotHandled(t *testing.T) {
 
 // Each commit takes long, so one for each tenant in a row would not end before the crash.
 func TestAHandlerSavesThePositionsOfAllTenantsTogether(t *testing.T) {
+	longtest.Only(t, "it simulates a cluster for a long time")
 	on(t, func(t *testing.T, s *system) {
 		const tenants = 60
 		handled := s.withHandler(streams.Query{Filter: shoal.TenantPrefix("+") + "devices/#"}, nil)

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/streams"
 )
@@ -21,6 +22,7 @@ func limited(age time.Duration, bytes int64) func(int) streams.Config {
 }
 
 func TestTheOldestGoAtTheSize(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	onAll(t, func(t *testing.T, s *system) {
 		const most = 200_000
 		s.config = limited(0, most)
@@ -55,6 +57,7 @@ func TestTheOldestGoAtTheSize(t *testing.T) {
 }
 
 func TestPositionsGrowAfterAllMessagesAreGone(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	onAll(t, func(t *testing.T, s *system) {
 		s.config = limited(time.Minute, 0)
 		s.start()
@@ -97,6 +100,7 @@ func TestPositionsGrowAfterAllMessagesAreGone(t *testing.T) {
 }
 
 func TestOptionsOfTheBrokerChangeNoStream(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	on(t, func(t *testing.T, s *system) {
 		s.config = configOf(streams.Stream{Name: "readings", Filters: []string{"devices/#", "+/0"}})
 		s.options = func(*streams.Streams) []shoal.Option {
@@ -117,6 +121,7 @@ func TestOptionsOfTheBrokerChangeNoStream(t *testing.T) {
 }
 
 func TestARemovedStreamStaysUntilItIsDeleted(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	onAll(t, func(t *testing.T, s *system) {
 		s.start()
 		s.fill(0, 5, 1)
@@ -159,6 +164,7 @@ func TestAReaderThatHasMissedNothingIsToldOfNoGap(t *testing.T) {
 
 // The marker that must follow the last message is refused too while the store is full.
 func TestOldMessagesLeaveAFullStore(t *testing.T) {
+	longtest.Only(t, "it simulates a cluster for a long time")
 	on(t, func(t *testing.T, s *system) {
 		s.config = limited(time.Minute, 0)
 		s.start()
@@ -170,6 +176,7 @@ func TestOldMessagesLeaveAFullStore(t *testing.T) {
 }
 
 func TestAStreamIsNoClient(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	on(t, func(t *testing.T, s *system) {
 		s.config = configOf(streams.Stream{Name: "readings", Filters: []string{"devices/#", "a/+", "b"}})
 		s.with(shoal.WithAnonymous(), shoal.WithLimits(shoal.Limits{Subscriptions: 1}),
@@ -187,6 +194,7 @@ func TestAStreamIsNoClient(t *testing.T) {
 }
 
 func TestOnlyThePublishersExpiryAppliesInAStream(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	onAll(t, func(t *testing.T, s *system) {
 		s.config = limited(48*time.Hour, 0)
 		s.with(shoal.WithAnonymous(), shoal.WithLimits(shoal.Limits{MessageExpiryMaximum: 5}))

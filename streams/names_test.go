@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/streams"
@@ -25,6 +26,7 @@ func (r rewriting) InterceptConnect(_ context.Context, e *shoal.ConnectEvent) er
 
 // The users have a tenant, a mount point, both or none.
 func TestAReaderGetsTheNamesThatItHasAskedFor(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	const full = "$stream/readings/$topic=full/$last=5/"
 	for _, c := range []struct{ filter, topic, gap string }{
 		{"$stream/readings/old/+/heat", "old/7/heat", gapTopic},

@@ -6,6 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/streams"
 	"github.com/shoalmq/shoal/tenants"
@@ -46,6 +47,7 @@ func TestExplainKnowsReaders(t *testing.T) {
 }
 
 func TestAHistoryIsNoClient(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	on(t, func(t *testing.T, s *system) {
 		s.start()
 		c := s.connect(1, packets.V5, persistent("behind"))
@@ -75,6 +77,7 @@ func TestAHistoryIsNoClient(t *testing.T) {
 }
 
 func TestATenantWithOnlyAHistory(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	on(t, func(t *testing.T, s *system) {
 		var manager *tenants.Manager
 		s.options = func(*streams.Streams) []shoal.Option {

@@ -16,9 +16,9 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/inproc"
 	"github.com/shoalmq/shoal/internal/broker/stream"
-	"github.com/shoalmq/shoal/internal/migrate/positions"
-	"github.com/shoalmq/shoal/internal/operate/consumers"
+	"github.com/shoalmq/shoal/internal/migrate"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
+	"github.com/shoalmq/shoal/internal/operate/wiring"
 )
 
 // parts is what Streams consists of. It is the extension that the broker binds.
@@ -33,8 +33,8 @@ type parts struct {
 	b         *shoal.Broker
 	engine    *engine.Broker
 	store     *stream.Store
-	level8    *positions.Table
-	consumers *consumers.Set
+	level8    *migrate.Positions
+	consumers *wiring.Consumers
 	hold      *inproc.Hold
 	delivered func(engine.Message, *inproc.Delivery) shoal.Message
 }
@@ -58,7 +58,7 @@ func newParts(declared map[string]Stream, maxReaders int) *parts {
 }
 
 // Bind is called by shoal.New.
-func (p *parts) Bind(b *shoal.Broker, e *engine.Broker, set *consumers.Set,
+func (p *parts) Bind(b *shoal.Broker, e *engine.Broker, set *wiring.Consumers,
 	hold func(string) *inproc.Hold, delivered func(engine.Message, *inproc.Delivery) shoal.Message,
 ) error {
 	if p.b != nil {
@@ -73,7 +73,7 @@ func (p *parts) Bind(b *shoal.Broker, e *engine.Broker, set *consumers.Set,
 	p.b = b
 	p.engine = e
 	p.store = stream.NewStore(e, cfg)
-	p.level8 = positions.NewTable(e, b.Table(positions.TableName).Delete)
+	p.level8 = migrate.NewPositions(e, b.Table(migrate.PositionsTable).Delete)
 	p.consumers = set
 	p.hold = hold("a stream")
 	p.delivered = delivered
@@ -104,7 +104,7 @@ func (p *parts) Wiring(memoryOnly string) (settings map[string]string, warnings 
 	}
 	if _, limit := p.engine.Backlog().Bytes(); limit > 0 && sum >= limit {
 		warnings = append(warnings, fmt.Sprintf("the streams may grow to %d bytes, but publishers "+
-			"are refused when the backlog has %d: lower their maximum sizes, or make more room", sum,
+			"are refused when the backlog has %d: lower their maximum sizes, or make more space", sum,
 			limit))
 	}
 	if most := p.store.MemoryCap(); most > 0 && most < largest {

@@ -16,7 +16,8 @@ type places struct {
 	byTenant map[string]map[string][]*place // by the name of the user, in the order of their taking
 }
 
-// holder says whose a place is. The program and the clients without a tenant share the tenant "".
+// holder says whose a place is. The application and the clients without a tenant share the tenant
+// "".
 type holder struct{ tenant, user string }
 
 // program is the holder for Read. No user has its name.

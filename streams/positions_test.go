@@ -10,6 +10,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/streams"
 )
@@ -43,6 +44,7 @@ func TestPositionsAfterTheNewestMessagesExpireDuringAStop(t *testing.T) {
 }
 
 func TestPositionsOfAStreamThatIsDeclaredAnew(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	onAll(t, func(t *testing.T, s *system) {
 		s.start()
 		s.fill(0, 20, 1)
@@ -59,6 +61,7 @@ func TestPositionsOfAStreamThatIsDeclaredAnew(t *testing.T) {
 }
 
 func TestTheStoreAndTheNodeOfAStreamFailTogether(t *testing.T) {
+	longtest.Only(t, "it simulates a cluster for a long time")
 	on(t, func(t *testing.T, s *system) {
 		s.start()
 		s.fill(0, 200, 1)
@@ -85,6 +88,7 @@ func TestTheStoreAndTheNodeOfAStreamFailTogether(t *testing.T) {
 }
 
 func TestTheStoreLosesTheMiddleOfAStream(t *testing.T) {
+	longtest.Only(t, "it simulates a cluster for a long time")
 	engine.PageSmallSharedBacklogs.Store(true)
 	defer engine.PageSmallSharedBacklogs.Store(false)
 	on(t, func(t *testing.T, s *system) {
@@ -111,6 +115,7 @@ func TestTheStoreLosesTheMiddleOfAStream(t *testing.T) {
 }
 
 func TestAReaderIsToldThatAnOperatorHasClearedTheStream(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	for _, pause := range []time.Duration{0, 5 * time.Second} {
 		on(t, func(t *testing.T, s *system) {
 			s.start()
@@ -146,6 +151,7 @@ func TestAReaderThatHasJustBegunIsToldOfAGap(t *testing.T) {
 
 // What the store has lost must not push out the messages that come afterwards.
 func TestLostMessagesTakeNoRoom(t *testing.T) {
+	longtest.Only(t, "it simulates a cluster for a long time")
 	engine.PageSmallSharedBacklogs.Store(true)
 	defer engine.PageSmallSharedBacklogs.Store(false)
 	on(t, func(t *testing.T, s *system) {

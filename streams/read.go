@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/state/naming"
 	core "github.com/shoalmq/shoal/internal/state/session"
 
 	"github.com/shoalmq/shoal"
@@ -17,29 +18,27 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/inproc"
 	"github.com/shoalmq/shoal/internal/broker/stream"
-	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
-	"github.com/shoalmq/shoal/internal/state/cursor"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
 
-// Query says what to read. Set at most one of From, Since and Last. Without them, reading begins
+// Query says what to read. Set at most one of From, Since and Last. Without them, reading starts
 // with the oldest message.
 type Query struct {
-	// Filter selects the topics; by default all are read. For the history of a tenant, begin it
+	// Filter selects the topics; by default all are read. For the history of a tenant, start it
 	// with [shoal.TenantPrefix]. The topics of the messages then have that prefix too.
 	Filter string
-	// From is the first position. To go on after a message, add 1 to its Position.
+	// From is the first position. To continue after a message, add 1 to its Position.
 	From uint64
-	// Since is the time from which on messages are read; see [shoal.Message.Time]. It may lie in
-	// the future.
+	// Since is the time from which messages are read; see [shoal.Message.Time]. It may lie in the
+	// future.
 	Since time.Time
 	// Last is the number of messages before the end. Those that have expired count, but are not
 	// read.
 	Last int
-	// Follow goes on with each new message, until the context ends. Otherwise reading ends with the
-	// messages that were acknowledged before it began.
+	// Follow continues with each new message, until the context ends. Otherwise reading ends with
+	// the messages that were acknowledged before it started.
 	Follow bool
 }
 
@@ -122,7 +121,7 @@ func (r *reader) yieldAll(list []stream.Message, yield func(Message, error) bool
 		case until == 0 || e.Clock().Wall() < until:
 			plain := engine.MessageOf(m.Message, e.Nano())
 			plain.Retain = false
-			finished := inproc.Finished(inproc.Stamp{ID: m.ID, Arrived: m.ArrivedAt()})
+			finished := inproc.Finished(inproc.StampOf(m.Message))
 			goesOn = yield(Message{r.p.delivered(plain, finished), m.Position}, nil)
 			isTold = false
 		case !isTold:
@@ -147,7 +146,7 @@ type reader struct {
 	follows  bool
 	missedAt uint64 // the position from which the last page was to begin
 	began    beginning
-	// oldest is the position of its cursor when it began, and oldestAt the FoundAt of that.
+	// oldest is the position of its cursor when it started, and oldestAt the FoundAt of that.
 	oldest   uint64
 	oldestAt int64
 	// wasUnused is set if the history had never had a message when newCursor was called.
@@ -229,7 +228,7 @@ func (p *parts) readerFor(name, tenant, filter string, start stream.Start) (*rea
 		return nil, shoal.ErrNotStarted
 	}
 	return &reader{p: p, name: name, counters: p.counters[name], request: stream.Request{
-		SessionID: streamname.SessionID(name, tenant), Filter: filter, Start: start,
+		SessionID: naming.StreamID(name, tenant), Filter: filter, Start: start,
 		Limit: stream.PageLen,
 	}}, nil
 }
@@ -258,7 +257,7 @@ func (r *reader) futureOf(start stream.Start) int64 {
 
 // newCursor returns a cursor with the position of a start. It reads no message.
 func (r *reader) newCursor(ctx context.Context, start stream.Start, offset string,
-) (*cursor.Cursor, error) {
+) (*core.Cursor, error) {
 	request := r.request
 	request.Start = start
 	request.Limit = 0
@@ -268,7 +267,7 @@ func (r *reader) newCursor(ctx context.Context, start stream.Start, offset strin
 		return nil, err
 	}
 	r.wasUnused = page.Bytes == 0
-	c := &cursor.Cursor{Position: page.Next, Data: b.encode()}
+	c := &core.Cursor{Position: page.Next, Data: b.encode()}
 	if start == (stream.Start{}) && page.Next <= page.Last {
 		c.FoundAt = r.p.engine.Clock().Wall()
 	}
@@ -276,7 +275,7 @@ func (r *reader) newCursor(ctx context.Context, start stream.Start, offset strin
 }
 
 // resumeWith makes the reader follow the stream for a cursor.
-func (r *reader) resumeWith(c *cursor.Cursor) {
+func (r *reader) resumeWith(c *core.Cursor) {
 	r.follows = true
 	r.began = beginningOf(c)
 	r.oldest = c.Position
@@ -319,7 +318,7 @@ func (r *reader) next(ctx context.Context) (*stream.Page, error) {
 }
 
 // resume is next for the position of a cursor. If the stream has not reached that, it is one of
-// another history, and the reader begins again with the oldest message.
+// another history, and the reader starts again with the oldest message.
 func (r *reader) resume(ctx context.Context, position uint64) (*stream.Page, error) {
 	r.request.Start = stream.Start{Number: position}
 	page, err := r.next(ctx)

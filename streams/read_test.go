@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/streams"
 	"github.com/shoalmq/shoal/topics"
@@ -102,8 +103,8 @@ func TestWrongConfigs(t *testing.T) {
 			"1 to 64 letters":            one(func(s *streams.Stream) { s.Name = "a/b" }),
 			"needs a filter":             one(func(s *streams.Stream) { s.Filters = nil }),
 			`the filter "a/#/b"`:         one(func(s *streams.Stream) { s.Filters = []string{"a/#/b"} }),
-			"must not begin with $share": one(func(s *streams.Stream) { s.Filters = []string{"$share/g/a"} }),
-			"must not begin with $shoal": one(func(s *streams.Stream) { s.Filters = []string{"$shoal/#"} }),
+			"must not start with $share": one(func(s *streams.Stream) { s.Filters = []string{"$share/g/a"} }),
+			"must not start with $shoal": one(func(s *streams.Stream) { s.Filters = []string{"$shoal/#"} }),
 			"age is 48ns":                one(func(s *streams.Stream) { s.MaxAge = 48 }),
 			"size is -1":                 one(func(s *streams.Stream) { s.MaxBytes = -1 }),
 		} {
@@ -125,12 +126,13 @@ func TestWrongConfigs(t *testing.T) {
 
 // Random queries get from the index what a search through all messages finds.
 func TestIndexAgreesWithTheMessages(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	onAll(t, func(t *testing.T, s *system) {
 		s.start()
 		random := rand.New(rand.NewPCG(1, 2))
 		check := func() {
 			all := s.read(0, streams.Query{})
-			for i := range 25 {
+			for i := range longtest.Or(t, 6, 25) {
 				q := streams.Query{Filter: []string{
 					fmt.Sprint("devices/", random.IntN(120)), fmt.Sprintf("devices/%d/#", random.IntN(120)),
 					fmt.Sprint("+/", random.IntN(120)), "devices/rare", "devices/+", "",
@@ -169,6 +171,7 @@ func TestIndexAgreesWithTheMessages(t *testing.T) {
 }
 
 func TestFollowersSeeOneOrder(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	onAll(t, func(t *testing.T, s *system) {
 		s.start()
 		const each = 200
@@ -230,6 +233,7 @@ func TestReadersHaveALimit(t *testing.T) {
 }
 
 func TestHandlerGoesOnWhereItWas(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	onAll(t, func(t *testing.T, s *system) {
 		s.start()
 		s.fill(0, 10, 2)

@@ -8,14 +8,13 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/state/naming"
 	core "github.com/shoalmq/shoal/internal/state/session"
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/stream"
-	"github.com/shoalmq/shoal/internal/broker/streamname"
-	"github.com/shoalmq/shoal/internal/state/cursor"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -28,7 +27,7 @@ type replay struct {
 	reader  *reader
 	holder  holder
 	filter  string
-	parsed  streamname.Filter
+	parsed  naming.StreamFilter
 	isV5    bool
 
 	cancel   context.CancelFunc
@@ -38,7 +37,7 @@ type replay struct {
 
 // newReplay returns the replay for a subscription of a connected client.
 func (p *parts) newReplay(info *shoal.ClientInfo, filter string) (*replay, error) {
-	f, _ := streamname.Parse(filter)
+	f, _ := naming.ParseStreamFilter(filter)
 	r, err := p.readerFor(f.Stream, f.Tenant, f.FullTopics(), stream.Start{})
 	if err != nil {
 		return nil, err
@@ -63,7 +62,7 @@ func (rp *replay) startWith(offset string) (stream.Start, error) {
 }
 
 // storedCursor returns the cursor of the subscription, or nil if it has none yet.
-func (rp *replay) storedCursor() (*cursor.Cursor, error) {
+func (rp *replay) storedCursor() (*core.Cursor, error) {
 	err := rp.p.level8.GiveTo(rp.session, rp.filter)
 	return rp.session.Cursor(rp.filter), err
 }
@@ -115,7 +114,7 @@ func (rp *replay) begin(ctx context.Context) error {
 		start, _ := rp.startWith("") // the oldest message is the start for one that is wrong
 		c, err = rp.reader.newCursor(ctx, start, "")
 		if errors.Is(err, stream.ErrBeyondEnd) {
-			c, err = &cursor.Cursor{Position: start.Number}, nil // the client is told
+			c, err = &core.Cursor{Position: start.Number}, nil // the client is told
 		}
 		if err == nil {
 			err = rp.session.PutCursor(rp.filter, c.Clone(), isMissing)
@@ -127,7 +126,7 @@ func (rp *replay) begin(ctx context.Context) error {
 	return err
 }
 
-func isMissing(c *cursor.Cursor) bool { return c == nil }
+func isMissing(c *core.Cursor) bool { return c == nil }
 
 // sendPage reads the next page when the client can take a message, and sends it at the client's
 // pace.
@@ -146,10 +145,10 @@ func (rp *replay) sendPage(ctx context.Context) error {
 	}
 	maxAge := rp.reader.maxAge()
 	for _, m := range page.Messages {
-		sent := cursor.Sent{Next: m.Position + 1, Until: tooOldAt(m, maxAge)}
-		list = append(list, engine.StreamMessage{Msg: rp.copyOf(m), Sent: sent})
+		sent := core.CursorSent{Next: m.Position + 1, Until: tooOldAt(m, maxAge)}
+		list = append(list, engine.StreamMessage{Msg: rp.copyOf(m), CursorSent: sent})
 	}
-	list = append(list, engine.StreamMessage{Sent: cursor.Sent{Next: page.Next}})
+	list = append(list, engine.StreamMessage{CursorSent: core.CursorSent{Next: page.Next}})
 	done, err := rp.sender.Send(ctx, from, list)
 	if err != nil || done > 0 {
 		// Messages that have become too old while they waited are read again, since max-age may
@@ -187,7 +186,7 @@ func (rp *replay) fullTopic(topic string) string {
 	return mount + rp.parsed.Head() + strings.TrimPrefix(topic, mount)
 }
 
-var wildcardsAsGap = strings.NewReplacer("+", streamname.GapLevel, "#", streamname.GapLevel)
+var wildcardsAsGap = strings.NewReplacer("+", naming.GapLevel, "#", naming.GapLevel)
 
 // gapNotice returns the message that says from which position on messages are gone.
 func (rp *replay) gapNotice(position, next uint64) engine.StreamMessage {
@@ -195,12 +194,12 @@ func (rp *replay) gapNotice(position, next uint64) engine.StreamMessage {
 		Stream   string `json:"stream"`
 		Position uint64 `json:"position,omitempty"`
 	}{rp.parsed.Stream, position})
-	topic := rp.sender.Mount() + streamname.GapTopic(rp.parsed.Stream)
+	topic := rp.sender.Mount() + naming.GapTopic(rp.parsed.Stream)
 	if filter := rp.parsed.FullTopics(); rp.parsed.IsFull && topics.HasWildcard(filter) {
 		topic = rp.fullTopic(wildcardsAsGap.Replace(filter))
 	}
 	return engine.StreamMessage{
-		Msg:  &core.Message{TopicName: topic, Payload: payload, QoS: 1},
-		Sent: cursor.Sent{Next: next, IsNotice: true},
+		Msg:        &core.Message{TopicName: topic, Payload: payload, QoS: 1},
+		CursorSent: core.CursorSent{Next: next, IsNotice: true},
 	}
 }

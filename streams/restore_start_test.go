@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/streams"
 )
 
@@ -23,7 +24,7 @@ func TestARestoreAtTheStartMeetsTheStreams(t *testing.T) {
 		require.NoError(t, err)
 		path := filepath.Join(t.TempDir(), "backup")
 		require.NoError(t, os.WriteFile(path, file.Bytes(), 0o600))
-		for range 100 {
+		for range longtest.Or(t, 10, 100) {
 			fresh := newSystem(t, s.kind)
 			fresh.with(shoal.WithAnonymous(), shoal.WithRestore(path))
 			fresh.start()

@@ -20,6 +20,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/internal/broker/stream"
 	"github.com/shoalmq/shoal/internal/testkit/leaktest"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/storage/disk"
@@ -28,6 +29,8 @@ import (
 
 func TestMain(m *testing.M) {
 	stream.SegmentLen.Store(500) // so that short histories have an index
+	longtest.CollectLess()
+	longtest.OneCore()
 	leaktest.Main(m)
 }
 
@@ -64,9 +67,18 @@ func configOf(list ...streams.Stream) func(int) streams.Config {
 // onAll runs a test with each kind of system, in virtual time.
 func onAll(t *testing.T, test func(t *testing.T, s *system)) { on(t, test, single, disks, shared) }
 
+// on runs a test with some kinds of systems. A quick test gets at most one kind of cluster.
 func on(t *testing.T, test func(t *testing.T, s *system), kinds ...string) {
+	clusters := slices.DeleteFunc(slices.Clone(kinds), func(kind string) bool { return kind == single })
+	chosen := longtest.Some(t, 1, clusters)
 	for _, kind := range kinds {
+		if kind != single && !slices.Contains(chosen, kind) {
+			continue
+		}
 		t.Run(kind, func(t *testing.T) {
+			if kind != single {
+				longtest.Cluster(t)
+			}
 			synctest.Test(t, func(t *testing.T) { test(t, newSystem(t, kind)) })
 		})
 	}

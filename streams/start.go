@@ -11,7 +11,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/setting"
 	"github.com/shoalmq/shoal/internal/broker/stream"
-	"github.com/shoalmq/shoal/internal/state/cursor"
+	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -59,7 +59,7 @@ func parseStart(level, offset string, now time.Time) (stream.Start, error) {
 	if start, ok := startOf(key, value, now); ok && len(text) <= maxStart {
 		return start, nil
 	}
-	return stream.Start{}, badFilter("%.80q is no start; use $last=100, $since=1h, "+
+	return stream.Start{}, badFilter("%.80q is not a starting point; use $last=100, $since=1h, "+
 		"$since=2030-01-31T12:00:00Z, $from=POSITION, $from=earliest or $from=latest", level+offset)
 }
 
@@ -84,7 +84,7 @@ func startOf(key, value string, now time.Time) (_ stream.Start, ok bool) {
 	return startAt(at), err == nil
 }
 
-// beginning is how a reader has begun. It is the Data of its cursor.
+// beginning is how a reader has started. It is the Data of its cursor.
 type beginning struct {
 	offset string // the value of offsetProperty
 	// since is the time of the start, in Unix nanoseconds, if that lay in the future. Otherwise it
@@ -98,7 +98,7 @@ func (b beginning) encode() []byte {
 }
 
 // beginningOf returns the zero value for a cursor without Data.
-func beginningOf(c *cursor.Cursor) beginning {
+func beginningOf(c *core.Cursor) beginning {
 	r := codec.NewReader(c.Data)
 	return beginning{offset: r.String(), since: int64(r.Uint())}
 }

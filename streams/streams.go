@@ -12,12 +12,13 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/base/errs"
-	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
+	"github.com/shoalmq/shoal/internal/state/naming"
 	"github.com/shoalmq/shoal/topics"
 )
 
-// Stream declares a stream. When a limit is reached, the oldest messages go.
+// Stream declares a stream. When a limit is reached, the oldest messages are
+// removed.
 type Stream struct {
 	// Name has 1 to 64 letters, digits and the characters - _ .
 	Name string
@@ -116,24 +117,24 @@ func (s *Stream) check() error {
 // checkKept returns an error for a filter, within a tenant, whose topics no stream can have.
 func checkKept(filter string) error {
 	first, _, _ := strings.Cut(filter, "/")
-	if slices.Contains([]string{"$share", "$SYS", "$shoal", streamname.Level}, first) {
-		return fmt.Errorf("the filter %.200q must not begin with %s; streams have the topics as their "+
+	if slices.Contains([]string{"$share", "$SYS", "$shoal", naming.StreamLevel}, first) {
+		return fmt.Errorf("the filter %.200q must not start with %s; streams have the topics as their "+
 			"publishers know them", filter, first)
 	}
 	return nil
 }
 
 // Delete deletes what is left of a stream that was removed from the settings of all nodes, for all
-// tenants. It returns the size of that. The error is [shoal.ErrInvalidArgument] for a stream that
-// is still in use, and [ErrUnknown] if nothing is left.
+// tenants. It returns the size of the deleted data. The error is [shoal.ErrInvalidArgument] for a
+// stream that is still in use, and [ErrUnknown] if nothing is left.
 func Delete(ctx context.Context, b *shoal.Broker, name string) (bytes int64, err error) {
-	histories, err := inventory.Of(b).Histories(ctx, streamname.SessionPrefix)
+	histories, err := inventory.Of(b).Histories(ctx, naming.StreamPrefix)
 	if err != nil {
 		return 0, err
 	}
 	err = fmt.Errorf("%w: nothing is left of %.80q", ErrUnknown, name)
 	for _, h := range histories {
-		if stream, _, _ := streamname.SplitSession(h.ClientID); stream != name {
+		if stream, _, _ := naming.SplitStreamID(h.ClientID); stream != name {
 			continue
 		}
 		err = inventory.Of(b).DeleteOwnSession(ctx, h.ClientID)

@@ -202,7 +202,8 @@ func TestNoNameReachesIntoAnotherTenant(t *testing.T) {
 		}
 		victim.ExpectNothing(5 * time.Second)
 
-		// A program that answers requests must not be sent into another tenant.
+		// An application that answers requests must not be sent into another
+		// tenant.
 		requests, err := w.broker(0).Subscribe(t.Context(), []string{shoal.TenantPrefix("+") + "ask"}, shoal.SubscribeOptions{})
 		require.NoError(t, err)
 		defer requests.Close()

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/tenants"
@@ -63,6 +64,7 @@ func (w *world) slowLinks() {
 var allNodes = []int{0, 1, 2}
 
 func TestBurstFillsTheLimitExactly(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	everywhere(t, setup{}, func(t *testing.T, w *world) {
 		w.slowLinks()
 		for name, l := range map[string]tenants.Limits{"connections": {Connections: 20}, "sessions": {Sessions: 20}} {

@@ -91,7 +91,7 @@ func checkName(tenant string) error {
 }
 
 // change lets edit change the record of a tenant, and stores it. If somebody else has changed the
-// record meanwhile, it begins again.
+// record meanwhile, it starts again.
 func (m *Manager) change(ctx context.Context, tenant string, edit func(*record) error) error {
 	if err := checkName(tenant); err != nil {
 		return err

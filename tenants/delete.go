@@ -12,13 +12,13 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/base/guard"
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
+	"github.com/shoalmq/shoal/internal/state/naming"
 )
 
-// A deletion begins with the state Deleting in the tenant's record. From then on, no node lets the
+// A deletion starts with the state Deleting in the tenant's record. From then on, no node lets the
 // tenant get anything new. The first member of the cluster removes what is there, and then writes
-// Deleted. Each step can be repeated, so after a failure the next first member begins again.
+// Deleted. Each step can be repeated, so after a failure the next first member starts again.
 
 const (
 	// deleteBatch is the most sessions or topics that one round takes from a node.
@@ -72,12 +72,7 @@ func (m *Manager) awaitApplied(ctx context.Context, tenant string) error {
 
 // runDeletions completes the deletions while this node is the first member, until ctx ends.
 func (m *Manager) runDeletions(ctx context.Context) {
-	for {
-		select {
-		case <-m.deletion:
-		case <-ctx.Done():
-			return
-		}
+	for syncx.Await(ctx, m.deletion) == nil {
 		for m.deleteAll(ctx) && syncx.Sleep(ctx, retryInterval) {
 		}
 	}
@@ -234,7 +229,7 @@ func (m *Manager) removeSome(ctx context.Context, tenant string) (found bool, er
 	case usage.Connections+usage.Sessions > 0:
 		return false, errors.New("its last clients are still leaving")
 	}
-	histories, err := inventory.Of(m.broker).Histories(ctx, streamname.TenantPrefix(tenant))
+	histories, err := inventory.Of(m.broker).Histories(ctx, naming.TenantStreamsPrefix(tenant))
 	if err != nil {
 		return false, err
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/internal/base/release"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 )
 
 // These are the tests of a durable subscription from Broker.Subscribe while it is closed.
@@ -108,6 +109,7 @@ func (w *world) runFor(d time.Duration, node int, s shoal.Service) {
 func previousLevel(int) (oldest, newest int) { return release.OldestLevel, release.OldestLevel }
 
 func TestServiceLeavesTheSubscriptionWithItsNameAlone(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	test := func(t *testing.T, w *world) {
 		var calls, running atomic.Int32
 		require.NoError(t, w.job(0).Close())
@@ -145,6 +147,7 @@ func TestServiceAndSubscriptionWithOneNameRunTogether(t *testing.T) {
 
 // A node of 0.10 runs a service while it has the durable subscription with the service's name.
 func TestServiceExcludesThePreviousRelease(t *testing.T) {
+	longtest.Only(t, "it simulates a cluster for a long time")
 	synctest.Test(t, func(t *testing.T) {
 		w := threeWith(t, func(int) []shoal.Option { return nil }, clustertest.WithDisk(),
 			clustertest.WithLevels(func(node int) (int, int) {

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/internal/broker/tenancy"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/testkit/formattest"
 )
 
@@ -16,7 +16,7 @@ func TestFormat(t *testing.T) {
 	for i, f := range r.Limits.fields() {
 		*f.value = int64(i + 1)
 	}
-	traffic := tenancy.Traffic{MessagesReceived: 1, MessagesSent: 2, BytesReceived: 300, BytesSent: 400}
+	traffic := limits.TenantTraffic{MessagesReceived: 1, MessagesSent: 2, BytesReceived: 300, BytesSent: 400}
 	formattest.Check(t, func(f *formattest.File) {
 		read, err := decode(shoal.Record{Value: f.Bytes("record", r.encode()), Version: 1})
 		require.NoError(t, err)

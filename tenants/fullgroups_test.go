@@ -24,8 +24,9 @@ func (w *world) hang(node int, id, filter string, changes ...change) *mqtttest.C
 	return c
 }
 
-// The other member is away, so it makes no room. The group needs the client that comes back.
+// The other member is offline, so it makes no space. The group needs the client that comes back.
 func TestEndedMemberLosesNothingToFullQueues(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	type shape struct {
 		otherNode  int
 		policy     shoal.QueuePolicy
@@ -66,8 +67,9 @@ func TestEndedMemberLosesNothingToFullQueues(t *testing.T) {
 	}
 }
 
-// A subscription of the program has no headroom.
+// A subscription of the application has no headroom.
 func TestEndedMemberWaitsForRoom(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	onOneAndThree(t, func(t *testing.T, start func(setup) *world) {
 		w := start(setup{})
 		worker := w.hang(0, "worker", workers)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/tenants"
 )
@@ -16,6 +17,7 @@ import (
 // A queue with more than half of its tenant's limit must not count on two nodes when its session
 // comes to another one.
 func TestQueueCountsOnceWhenItChangesItsNode(t *testing.T) {
+	longtest.Only(t, "it simulates a cluster for a long time")
 	const large, small = 10, 100
 	for name, change := range map[string]func(w *world){
 		"move": func(w *world) {

@@ -16,7 +16,8 @@ import (
 	"github.com/shoalmq/shoal/tenants"
 )
 
-// A limit has room for about smallQueue messages of publishSome, and each cell publishes twice floodLen.
+// A limit has space for about smallQueue messages of publishSome, and each cell publishes twice
+// floodLen.
 const (
 	smallQueue = 20
 	smallBytes = smallQueue << 10
@@ -122,8 +123,11 @@ func TestTableOfFullQueues(t *testing.T) {
 		row.key = key
 		for i, cell := range cells[1:] {
 			require.Contains(t, queueKinds, table[0][i+1])
-			for _, kind := range queueKinds[table[0][i+1]] {
+			for j, kind := range queueKinds[table[0][i+1]] {
 				t.Run(key+"/"+kind.name, func(t *testing.T) {
+					if j > 0 && !quickFailovers[key+"/"+kind.name] {
+						longtest.Only(t, "the quick form has one kind of queue for each cell")
+					}
 					for name, life := range livesFor(t, key+"/"+kind.name) {
 						t.Run(name, func(t *testing.T) {
 							synctest.Test(t, func(t *testing.T) {
@@ -137,7 +141,7 @@ func TestTableOfFullQueues(t *testing.T) {
 	}
 }
 
-// cellRun fills the queue of one session, beside a client that is away and has a short queue.
+// cellRun fills the queue of one session, beside a client that is offline and has a short queue.
 type cellRun struct {
 	t    *testing.T
 	row  limitRow

@@ -16,6 +16,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/tenants"
@@ -48,6 +49,7 @@ func onOneAndThree(t *testing.T, test func(t *testing.T, start func(setup) *worl
 
 // The tenant's limit may be below the limits of the queue, or above them.
 func TestLoudTenantTakesNoRoomInABridge(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	for _, limit := range []int64{smallBytes / 2, 100 * smallBytes} {
 		t.Run(fmt.Sprint(limit), func(t *testing.T) {
 			onOneAndThree(t, func(t *testing.T, start func(setup) *world) {
@@ -88,6 +90,7 @@ func burst(c *mqtttest.Client, mark string, n int) (accepted int) {
 }
 
 func TestBurstIntoARefusingQueueLosesNothing(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	for _, spread := range []bool{false, true} {
 		t.Run(fmt.Sprint("spread=", spread), func(t *testing.T) {
 			onOneAndThree(t, func(t *testing.T, start func(setup) *world) {
@@ -147,6 +150,7 @@ func TestWhatARefusingQueueDoesToEachPublisher(t *testing.T) {
 }
 
 func TestRemovedBridgeStopsNoPublisher(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	onOneAndThree(t, func(t *testing.T, start func(setup) *world) {
 		w := start(withSink(newSink(ofAllTenants, "flood"), queuesOf(5), shoal.WithRefuseWhenFull("sink")))
 		w.limit("acme", tenants.Limits{QueuedBytes: 2 << 10})
@@ -198,6 +202,7 @@ func (forwarder) Run(ctx context.Context, h *shoal.BridgeHost) error {
 }
 
 func TestForwardedMessagesCountForTheirTenant(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	onOneAndThree(t, func(t *testing.T, start func(setup) *world) {
 		s := newSink()
 		w := start(withSink(s, shoal.WithBridge(forwarder{})))
@@ -229,6 +234,7 @@ func TestTenantCannotFillABridgeWithWillsOrDelayedMessages(t *testing.T) {
 }
 
 func TestDeletionOfATenantDoesNotWaitForABridge(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	onOneAndThree(t, func(t *testing.T, start func(setup) *world) {
 		w := start(withSink(newSink(ofAllTenants)))
 		w.limit("acme", tenants.Limits{QueuedBytes: smallBytes})
@@ -239,8 +245,9 @@ func TestDeletionOfATenantDoesNotWaitForABridge(t *testing.T) {
 	})
 }
 
-// Each of the forgotten sessions takes its room from those before it, on whichever node they are.
+// Each of the forgotten sessions takes its space from those before it, on whichever node they are.
 func TestShortQueuesLoseNothingBesideManyLongOnes(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	onOneAndThree(t, func(t *testing.T, start func(setup) *world) {
 		w := start(setup{})
 		const limit = 5 * smallBytes
@@ -342,6 +349,7 @@ func (r *revocable) Authorize(context.Context, *shoal.AccessRequest) error {
 }
 
 func TestQueueThatIsLostToAccessRulesDegradesTheHealth(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	onOneAndThree(t, func(t *testing.T, start func(setup) *world) {
 		rules := new(revocable)
 		w := start(setup{auth: rules})
@@ -391,6 +399,7 @@ func TestRetriedDeadLetterCountsAsOneDrop(t *testing.T) {
 }
 
 func TestOldestMessagesGoAmongEqualQueues(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	const forgotten, limit = 60, 50 << 10
 	for _, tenant := range []string{"", "acme"} {
 		t.Run("tenant="+tenant, func(t *testing.T) {
@@ -426,6 +435,7 @@ func TestOldestMessagesGoAmongEqualQueues(t *testing.T) {
 
 // MQTT 3 gets no reason codes, so its publishers wait. The bridge is slower than they are.
 func TestPublishersOfAFullTenantTakeTurnsOnAllNodes(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	onOneAndThree(t, func(t *testing.T, start func(setup) *world) {
 		s := newSink(ofAllTenants)
 		w := start(withSink(s))

@@ -15,6 +15,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/clustertest"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/storage/disk"
@@ -93,6 +94,7 @@ func startOnDisk(t *testing.T, s setup, clustered bool) *world {
 		w, _ := startSingle(t, s)
 		return w
 	}
+	longtest.Cluster(t)
 	w := &world{t: t}
 	w.cluster = clustertest.New(t, 3, append(s.cluster, clustertest.WithDisk(),
 		clustertest.WithApplication(func(i int) (app clustertest.Application) {

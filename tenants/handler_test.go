@@ -17,6 +17,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/clustertest"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -356,6 +357,7 @@ func TestMaxAttemptsCountsPanics(t *testing.T) {
 
 // The limit of the broker is 10, and the handler hangs.
 func TestMaxQueuedAppliesToItsSubscriptionAlone(t *testing.T) {
+	longtest.Only(t, "it simulates a cluster for a long time")
 	synctest.Test(t, func(t *testing.T) {
 		var j journal
 		var limit atomic.Int32
@@ -392,6 +394,7 @@ func TestMaxQueuedAppliesToItsSubscriptionAlone(t *testing.T) {
 }
 
 func TestRollBetweenSingleMessagesAndBatches(t *testing.T) {
+	longtest.Only(t, "it simulates a cluster for a long time")
 	withBothFilters(t, func(t *testing.T, filter string) {
 		var j journal
 		versions := []func(int) []shoal.Option{

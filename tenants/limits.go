@@ -6,16 +6,16 @@ import (
 	"fmt"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/internal/broker/tenancy"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 )
 
 // Limits are those of one tenant in the whole cluster. A zero field means the default, or no limit
-// if there is no default either. A limit that is lowered ends no connection. Only QueuedBytes
-// then deletes something: the longest queues lose as much as the shorter ones need.
+// if there is no default either. Lowering a limit closes no connection. Only a lower QueuedBytes
+// deletes data: the longest queues lose as much as the shorter ones need.
 //
 // The limits of connections and sessions are exact, because a node asks all others before it admits
-// a client (internal/broker/tenancy/admit.go). If a node does not answer within a second, its last
-// report counts. So a failed node delays such logins by a second until it is evicted. After a
+// a client (internal/broker/limits/tenant_admit.go). If a node does not answer within a second, its
+// last report counts. So a failed node delays such logins by a second until it is evicted. After a
 // failover or a restart, the sessions of a large fleet count only once they are restored.
 //
 // A client that is still connected may always connect again, to any node. When a node is drained or
@@ -28,23 +28,23 @@ import (
 //
 //   - Subscriptions: nodes that count at the same moment can each give out all the subscriptions
 //     that are still free, so the tenant may get n times as many as were free.
-//   - Retained messages: each node may fill the free room until it has applied the messages of the
+//   - Retained messages: each node may fill the free space until it has applied the messages of the
 //     other nodes, which usually takes milliseconds. On one node, several publishers that publish
 //     at the same moment can each store the last message that fits.
-//   - Delayed messages: nodes that write at the same moment can each fill the free room.
+//   - Delayed messages: nodes that write at the same moment can each fill the free space.
 //   - Rates: over t seconds, the tenant gets at most 1 + 1.25*n/t times its rate, however its
 //     clients are spread over the nodes.
 //   - Queued bytes: each other node adds 1/16 of the limit, and what it accepts during one request
 //     between the nodes. A queue does not count while its session moves. Beside long queues of its
 //     clients, the tenant's messages in bridges can bring it to twice the limit, and so can a
-//     start, a failover or a restore. Wills, and dead letters of QoS 0, are dropped from twice the
-//     limit on.
+//     start, a failover or a restore. Wills, and dead letters of QoS 0, are dropped once twice the
+//     limit is reached.
 //
 // A message in a bridge counts for a tenant only if its topic or its publisher's ClientID has the
 // tenant's prefix. Events of clients and of presence have none, nor has the result of a rule that
-// is published outside the tenant. So leave room for these in the bridge's queue. The tenant's
+// is published outside the tenant. So leave space for these in the bridge's queue. The tenant's
 // publishers are also refused when its messages alone fill that queue. Nothing counts in a removed
-// bridge, nor in a subscription that has been closed for an hour and does not refuse.
+// bridge, nor in a subscription that has been closed for an hour and applies no backpressure.
 type Limits struct {
 	// Connections and Sessions limit clients; Sessions includes those that are disconnected. A
 	// further client is refused with Quota exceeded (0x97), or Server unavailable in MQTT 3.
@@ -53,9 +53,9 @@ type Limits struct {
 	// Subscriptions limits those of all sessions. A further one is refused with Quota exceeded.
 	Subscriptions int64 `json:"subscriptions,omitempty"`
 	// QueuedBytes limits the queues of all sessions, and the tenant's messages that wait for a
-	// bridge or a subscription with a Name, or are dead letters. At the limit, the longest queues
-	// lose messages as [shoal.TotalLimits] describes. If more waits than any client has, the
-	// tenant's messages of QoS 1 and 2 are refused with Quota exceeded.
+	// bridge or a durable subscription, or are dead letters. At the limit, the longest queues lose
+	// messages as [shoal.TotalLimits] describes. If more is waiting there than in any client's
+	// queue, the tenant's QoS 1 and 2 messages are refused with Quota exceeded.
 	QueuedBytes int64 `json:"queued_bytes,omitempty"`
 	// RetainedMessages and RetainedBytes limit the retained messages; see [shoal.TotalLimits].
 	RetainedMessages int64 `json:"retained_messages,omitempty"`
@@ -74,7 +74,7 @@ type Limits struct {
 // Unlimited is the value of a field of [Limits] that has no limit, whatever the default is.
 const Unlimited = -1
 
-// maxLimit leaves room for sums, and is exact in JSON.
+// maxLimit leaves space for sums, and is exact in JSON.
 const maxLimit int64 = 1 << 53
 
 // field is a field of Limits, with its name for errors.
@@ -119,9 +119,9 @@ func effective(own, defaults Limits) Limits {
 }
 
 // forLimiter converts limits to the form of the limiter, in which 0 is no limit.
-func forLimiter(l Limits) tenancy.Limits {
+func forLimiter(l Limits) limits.TenantLimits {
 	for _, f := range l.fields() {
 		*f.value = max(0, *f.value)
 	}
-	return tenancy.Limits(l)
+	return limits.TenantLimits(l)
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/clustertest"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/tenants"
@@ -75,6 +76,7 @@ func TestSubscriptionsCountForTheCluster(t *testing.T) {
 }
 
 func TestPlacesOfAFailedNodeAreKept(t *testing.T) {
+	longtest.Only(t, "it simulates a cluster for a long time")
 	for name, wait := range map[string]time.Duration{"at once": 0, "after the failover": 15 * time.Second} {
 		t.Run(name, func(t *testing.T) {
 			inCluster(t, setup{}, func(t *testing.T, w *world) {
@@ -96,6 +98,7 @@ func TestPlacesOfAFailedNodeAreKept(t *testing.T) {
 }
 
 func TestPlacesOfClientsThatDoNotReturnBecomeFree(t *testing.T) {
+	longtest.Only(t, "it simulates a cluster for a long time")
 	inCluster(t, setup{}, func(t *testing.T, w *world) {
 		w.limit("acme", tenants.Limits{Connections: 1})
 		w.connect(0, "acme", "a")
@@ -108,6 +111,7 @@ func TestPlacesOfClientsThatDoNotReturnBecomeFree(t *testing.T) {
 }
 
 func TestLoweredLimitThrowsNobodyOut(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	everywhere(t, setup{}, func(t *testing.T, w *world) {
 		var clients []*mqtttest.Client
 		for i := range 6 {
@@ -189,6 +193,7 @@ func TestRetainedMessagesCountForTheCluster(t *testing.T) {
 }
 
 func TestDelayedMessagesKeepTheLimits(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	everywhere(t, setup{}, func(t *testing.T, w *world) {
 		w.limit("acme", tenants.Limits{RetainedMessages: 2, DelayedMessages: 50})
 		sub := w.connect(1, "acme", "sub")
@@ -215,6 +220,7 @@ func TestDelayedMessagesKeepTheLimits(t *testing.T) {
 }
 
 func TestRatesHoldHoweverTheClientsAreSpread(t *testing.T) {
+	longtest.Only(t, "it simulates a cluster for a long time")
 	inCluster(t, setup{}, func(t *testing.T, w *world) {
 		const seconds = 20
 		applied := w.cluster.Node(1).Status().AppliedIndex
@@ -276,6 +282,7 @@ func TestTakeoversDoNotPassTheRates(t *testing.T) {
 
 // A node that restarts has forgotten what the others have reported.
 func TestRestartedNodeLearnsTheQueuesOfOthers(t *testing.T) {
+	longtest.Only(t, "it simulates a cluster for a long time")
 	inCluster(t, setup{cluster: []clustertest.Option{clustertest.WithDisk()}}, func(t *testing.T, w *world) {
 		w.limit("acme", tenants.Limits{QueuedBytes: 10_000})
 		fillQueue := func(node int) {

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/internal/broker/tenancy"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 )
 
 // Tenant describes a tenant.
@@ -42,8 +42,8 @@ type Usage struct {
 
 // Traffic counts what has crossed the connections of a tenant on all nodes, since it was created.
 // Messages are PUBLISH packets, and bytes are those of all MQTT packets. Each node stores its part
-// every 30 seconds and when it stops, so one that fails loses the rest. So does one that stops
-// without a majority, and it loses more if it could not store its part for longer.
+// every 30 seconds and when it stops, so a node that fails loses what it has counted since. So does
+// one that stops without a majority, and it loses more if it could not store its part for longer.
 type Traffic struct {
 	MessagesReceived uint64
 	MessagesSent     uint64
@@ -52,7 +52,7 @@ type Traffic struct {
 }
 
 // query is what one Manager asks all, as JSON. It selects the tenant Name, or else the first Limit
-// ones after After that begin with Prefix.
+// ones after After that start with Prefix.
 type query struct {
 	Name, Prefix, After string
 	Limit               int
@@ -65,8 +65,8 @@ func (q *query) selects(name string) bool {
 // share is the answer of a node for one tenant.
 type share struct {
 	Name    string
-	Usage   tenancy.Usage
-	Traffic tenancy.Traffic
+	Usage   limits.TenantUsage
+	Traffic limits.TenantTraffic
 	Problem string   `json:",omitempty"`
 	Effects []string `json:",omitempty"` // of its limits
 	// HasHistory says that a stream keeps messages for the tenant on the node. They are no Usage.
@@ -76,7 +76,7 @@ type share struct {
 // answerTimeout limits the wait for another node.
 const answerTimeout = 2 * time.Second
 
-// List returns a page of the tenants whose names begin with prefix, in the order of their names. It
+// List returns a page of the tenants whose names start with prefix, in the order of their names. It
 // has those with limits of their own, with anything in the broker, or with traffic, but none that
 // are [Deleted]. It asks all nodes.
 func (m *Manager) List(ctx context.Context, prefix string, p shoal.Paging,
@@ -205,7 +205,7 @@ func (m *Manager) describe(ctx context.Context, name string, byNode map[string]s
 	m.mu.Lock()
 	t.Effective = effective(r.Limits, m.defaults)
 	m.mu.Unlock()
-	var traffic tenancy.Traffic
+	var traffic limits.TenantTraffic
 	var effects []string
 	for _, s := range byNode {
 		t.Usage.include(&s.Usage)
@@ -230,7 +230,7 @@ func (m *Manager) describe(ctx context.Context, name string, byNode map[string]s
 }
 
 // include adds the usage on one node. Retained and delayed messages are on all of them.
-func (u *Usage) include(node *tenancy.Usage) {
+func (u *Usage) include(node *limits.TenantUsage) {
 	u.Connections += node.Connections
 	u.Sessions += node.Sessions
 	u.Subscriptions += node.Subscriptions

@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/internal/broker/streamname"
-	"github.com/shoalmq/shoal/internal/broker/tenancy"
+	"github.com/shoalmq/shoal/internal/broker/limits"
+	"github.com/shoalmq/shoal/internal/state/naming"
 )
 
 // nameListing is a sorted.Listing. If a field of Manager had that generic type, each package that
@@ -84,7 +84,7 @@ func (f *firstNames) addPresent() {
 
 func (f *firstNames) addIfPresent(name string) {
 	if f.wants(name) && (f.m.meter.collect(name) != unstored{} ||
-		limiterOf(f.m).Usage(name) != tenancy.Usage{} || f.m.hasHistory(name)) {
+		limiterOf(f.m).Usage(name) != limits.TenantUsage{} || f.m.hasHistory(name)) {
 		f.add(name)
 	}
 }
@@ -93,7 +93,7 @@ func (f *firstNames) addIfPresent(name string) {
 func (m *Manager) knownNames() []string {
 	names := append(limiterOf(m).Names(), m.meter.names()...)
 	for _, id := range limiterOf(m).Engine().StreamSessions("") {
-		if _, tenant, _ := streamname.SplitSession(id); tenant != "" {
+		if _, tenant, _ := naming.SplitStreamID(id); tenant != "" {
 			names = append(names, tenant)
 		}
 	}

@@ -11,30 +11,30 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/sorted"
-	"github.com/shoalmq/shoal/internal/base/startup"
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/broker/tenancy"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/packets"
 )
 
 // Config has the options of a [Manager].
 type Config struct {
-	// Defaults are the limits of a tenant where it has none of its own. Give all nodes the same.
+	// Defaults are the limits of a tenant where it has none of its own. Give all nodes the same
+	// values.
 	Defaults Limits
-	// Delete deletes what the program has of a tenant, such as its users. It may be nil. One node
-	// calls it while the tenant is being deleted, and again after an error or a panic. After a
+	// Delete deletes the application's own data for a tenant, such as its users. It may be nil. One
+	// node calls it while the tenant is being deleted, and again after an error or a panic. After a
 	// failure of that node, another one may call it once more.
 	Delete func(ctx context.Context, tenant string) error
 	Logger *slog.Logger // default: slog.Default
 }
 
-// Manager applies the limits and the states of the tenants on one node, and lets the program change
-// them for all nodes. Pass it to [shoal.WithHook]. Its methods may be called concurrently.
+// Manager applies the limits and the states of the tenants on one node, and lets the application
+// change them for all nodes. Pass it to [shoal.WithHook]. Its methods may be called concurrently.
 type Manager struct {
 	cfg Config
 
-	state    *startup.State // loaded when the limiter has the records, and the next fields are set
+	state    *inventory.Startup // loaded once the limiter has the records, and the rest is set
 	broker   *shoal.Broker
 	table    *shoal.Table
 	meter    meter
@@ -56,7 +56,7 @@ func New(c Config) (*Manager, error) {
 	c.Logger = cmp.Or(c.Logger, slog.Default())
 	return &Manager{
 		cfg: c, defaults: c.Defaults, obstacles: make(map[string]string),
-		state: startup.New(errNotRunning), deletion: make(chan struct{}, 1),
+		state: inventory.NewStartup(errNotRunning), deletion: make(chan struct{}, 1),
 		listing: new(sorted.Listing[struct{}, string]),
 	}, nil
 }
@@ -192,9 +192,9 @@ func (m *Manager) applyDefaults() {
 	inventory.Of(m.broker).SetCommon("tenants.Config.Defaults (tenants.defaults)", fmt.Sprint(limits))
 }
 
-func policyOf(r record, defaults Limits) *tenancy.Policy {
-	policy := &tenancy.Policy{
-		Limits: forLimiter(effective(r.Limits, defaults)), Deleted: r.State.isGone(),
+func policyOf(r record, defaults Limits) *limits.TenantPolicy {
+	policy := &limits.TenantPolicy{
+		TenantLimits: forLimiter(effective(r.Limits, defaults)), Deleted: r.State.isGone(),
 	}
 	if r.State != Active {
 		policy.Refusal = &errs.Error{
@@ -218,7 +218,7 @@ func (m *Manager) recordOf(name string) (r record, stored bool) {
 	return r, stored
 }
 
-// SetDefaults replaces [Config].Defaults. It concerns only this node; call it on each.
+// SetDefaults replaces [Config].Defaults. It affects only this node; call it on each.
 func (m *Manager) SetDefaults(defaults Limits) error {
 	if err := defaults.check(); err != nil {
 		return err
@@ -252,4 +252,4 @@ var errNotRunning = &shoal.Error{
 
 // limiterOf returns what keeps the limits on this node. partsOf in package shoal says why that is
 // no field.
-func limiterOf(m *Manager) *tenancy.Limiter { return inventory.Of(m.broker).Tenancy() }
+func limiterOf(m *Manager) *limits.Tenants { return inventory.Of(m.broker).Tenancy() }

@@ -9,7 +9,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/broker/tenancy"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 )
 
 const (
@@ -31,14 +31,14 @@ type meter struct {
 
 // unstored is the traffic of a tenant that its record may not have yet.
 type unstored struct {
-	waiting tenancy.Traffic // has not been written
+	waiting limits.TenantTraffic // has not been written
 	write   write
 }
 
 // write is one whose result is not known yet. It is repeated as it is until it has succeeded.
 type write struct {
-	traffic tenancy.Traffic // zero if there is no such write
-	version uint64          // of the record to which it adds
+	traffic limits.TenantTraffic // zero if there is no such write
+	version uint64               // of the record to which it adds
 }
 
 func (e *meter) init(table *shoal.Table, m *Manager) {
@@ -78,17 +78,17 @@ func (e *meter) names() []string {
 }
 
 // read returns all traffic of a tenant on this node.
-func (e *meter) read(ctx context.Context, tenant string) (tenancy.Traffic, error) {
+func (e *meter) read(ctx context.Context, tenant string) (limits.TenantTraffic, error) {
 	key := trafficKey(tenant, e.node)
 	for {
 		before, err := e.table.Get(ctx, key)
 		if err != nil {
-			return tenancy.Traffic{}, err
+			return limits.TenantTraffic{}, err
 		}
 		u := e.collect(tenant)
 		after, err := e.table.Get(ctx, key)
 		if err != nil {
-			return tenancy.Traffic{}, err
+			return limits.TenantTraffic{}, err
 		}
 		if before.Version != after.Version {
 			continue // u may be from before or after that write
@@ -130,7 +130,7 @@ func (e *meter) storeBatch(ctx context.Context, tenants []string) error {
 			return err
 		}
 		e.collect(tenant)
-		if added := e.beginWrite(tenant, r.Version); added != (tenancy.Traffic{}) {
+		if added := e.beginWrite(tenant, r.Version); added != (limits.TenantTraffic{}) {
 			r.Value = encodeTraffic(decodeTraffic(r.Value).Plus(added))
 			records = append(records, r)
 		}
@@ -141,7 +141,7 @@ func (e *meter) storeBatch(ctx context.Context, tenants []string) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for _, tenant := range tenants {
-		if u := e.unstored[tenant]; u.waiting == (tenancy.Traffic{}) {
+		if u := e.unstored[tenant]; u.waiting == (limits.TenantTraffic{}) {
 			delete(e.unstored, tenant)
 		} else {
 			e.unstored[tenant] = unstored{waiting: u.waiting}
@@ -151,11 +151,11 @@ func (e *meter) storeBatch(ctx context.Context, tenants []string) error {
 }
 
 // beginWrite returns what is to be added to the record of a tenant, which has a version.
-func (e *meter) beginWrite(tenant string, version uint64) tenancy.Traffic {
+func (e *meter) beginWrite(tenant string, version uint64) limits.TenantTraffic {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	u, known := e.unstored[tenant]
-	isRepeated := u.write.traffic != (tenancy.Traffic{}) && u.write.version == version
+	isRepeated := u.write.traffic != (limits.TenantTraffic{}) && u.write.version == version
 	if known && !isRepeated {
 		u = unstored{write: write{u.waiting, version}}
 		e.unstored[tenant] = u

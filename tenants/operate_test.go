@@ -18,6 +18,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/storage/memory"
 	"github.com/shoalmq/shoal/tenants"
@@ -53,6 +54,7 @@ func names(w *world, prefix string, limit int) (all []string) {
 }
 
 func TestList(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	everywhere(t, setup{config: tenants.Config{Defaults: tenants.Limits{Sessions: 10}}}, func(t *testing.T, w *world) {
 		require.Empty(t, names(w, "", 0))
 		w.connect(0, "a-stored traffic", "c").Disconnect()
@@ -146,6 +148,7 @@ func exchange(w *world, node, messages int) {
 }
 
 func TestTrafficSurvives(t *testing.T) {
+	longtest.Only(t, "it simulates a cluster for a long time")
 	inCluster(t, setup{cluster: []clustertest.Option{clustertest.WithDisk()}}, func(t *testing.T, w *world) {
 		expect := func(n uint64) {
 			t.Helper()
@@ -222,6 +225,7 @@ func expectDeleted(t *testing.T, w *world) {
 }
 
 func TestDelete(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	everywhere(t, setup{}, func(t *testing.T, w *world) {
 		fill(w, "acme")
 		time.Sleep(31 * time.Second) // the traffic is stored
@@ -232,7 +236,7 @@ func TestDelete(t *testing.T) {
 	})
 }
 
-// Tenants share the pauses of their deletions. The program is called for one after the other.
+// Tenants share the pauses of their deletions. The application is called for one after the other.
 func TestManyTenantsAreDeletedTogether(t *testing.T) {
 	var calls atomic.Int32
 	inBubble(t, setup{config: tenants.Config{Delete: func(context.Context, string) error {
@@ -254,6 +258,7 @@ func TestManyTenantsAreDeletedTogether(t *testing.T) {
 }
 
 func TestDeletionSurvivesARestartMidway(t *testing.T) {
+	longtest.Only(t, "it simulates a cluster for a long time")
 	for i, after := range []time.Duration{0, 20 * time.Millisecond, 300 * time.Millisecond, 5 * time.Second} {
 		t.Run(after.String(), func(t *testing.T) {
 			var down atomic.Bool
@@ -295,6 +300,7 @@ func TestDeletionSurvivesARestartMidway(t *testing.T) {
 }
 
 func TestNodesForgetTenantsThatHaveNothing(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	everywhere(t, setup{config: tenants.Config{Defaults: tenants.Limits{Sessions: 1}}}, func(t *testing.T, w *world) {
 		for i := range 9 {
 			w.connect(i%3, fmt.Sprint(i), "c").Disconnect()
@@ -323,6 +329,7 @@ func TestSecondDeletionCallsTheProgramAgain(t *testing.T) {
 }
 
 func TestTenantSaysWhatItsLimitsHaveDone(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	everywhere(t, setup{}, func(t *testing.T, w *world) {
 		w.limit("acme", tenants.Limits{Connections: 1, QueuedBytes: 64, MessagesPerSecond: 1})
 		away := w.connect(0, "acme", "away", persistent)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/clustertest"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -24,6 +25,7 @@ func tableBytes(t *testing.T, b *shoal.Broker) (bytes int) {
 }
 
 func TestLongNamesOfOfflineClientsAreLimitedInBytes(t *testing.T) {
+	longtest.Only(t, "it simulates a cluster for a long time")
 	watchInCluster(t, func(t *testing.T, c *clustertest.Cluster, d *database) {
 		long := strings.Repeat("x", 65_000)
 		visit := func(id, user string, stays time.Duration) {
@@ -53,6 +55,7 @@ func TestLongNamesOfOfflineClientsAreLimitedInBytes(t *testing.T) {
 
 // An earlier release may have left such records.
 func TestLongNamesOfOfflineClientsAreForgottenEarly(t *testing.T) {
+	longtest.Only(t, "it simulates a cluster for a long time")
 	watchInCluster(t, func(t *testing.T, c *clustertest.Cluster, _ *database) {
 		cl := mqtttest.New(t, c.Dial(t, 0), packets.V5)
 		cl.Connect(&packets.Connect{ClientID: "first", UserName: packets.Some(strings.Repeat("x", 65_000))})

@@ -188,6 +188,7 @@ func TestClientsOfAFailedNodeGoOffline(t *testing.T) {
 }
 
 func TestPresenceInAPartition(t *testing.T) {
+	longtest.Only(t, "it simulates a cluster for a long time")
 	watchInCluster(t, func(t *testing.T, c *clustertest.Cluster, d *database) {
 		for node := range 3 {
 			other := (node + 1) % 3
@@ -204,6 +205,7 @@ func TestPresenceInAPartition(t *testing.T) {
 }
 
 func TestAllNodesAreKilled(t *testing.T) {
+	longtest.Only(t, "it simulates a cluster for a long time")
 	for name, store := range map[string]func() clustertest.Option{
 		"disk":  clustertest.WithDisk,
 		"store": func() clustertest.Option { return clustertest.WithSharedStorage(clustertest.NewSharedStorage()) },
@@ -284,6 +286,7 @@ func TestRestartOfASingleBroker(t *testing.T) {
 
 // The database is down for longer than the records of offline clients are kept.
 func TestSlowWatcherEndsWithTheTruth(t *testing.T) {
+	longtest.Only(t, "it simulates a cluster for a long time")
 	synctest.Test(t, func(t *testing.T) {
 		d := newDatabase(t)
 		dial, _ := single(t, d.application(presence.WatchOptions{Prefix: "sensor-"}))

@@ -60,11 +60,13 @@ func TestProtectedClientWithACleanSession(t *testing.T) {
 		require.Equal(t, packets.Success, backend.Publish(1, "flood", "its own"))
 		backend.Close()
 		old.Expect(packets.TypePubAck)
+		time.Sleep(time.Second) // each node is told by itself that the queue is gone
 		require.Equal(t, 10, publishSome(t, c, "flood", "b", 10))
 	})
 }
 
 func TestProtectionFollowsAReload(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	onOneAndThree(t, func(t *testing.T, start func(setup) *world) {
 		w := start(protecting())
 		reload := func(limit int, names ...string) {
@@ -128,6 +130,7 @@ func TestProtectedClientMovesAndFailsOver(t *testing.T) {
 }
 
 func TestProtectedGroupRefusesOnlyWithoutRoom(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	onOneAndThree(t, func(t *testing.T, start func(setup) *world) {
 		w := start(protecting("group:workers"))
 		for node := range 3 {
@@ -146,8 +149,10 @@ func TestProtectedGroupRefusesOnlyWithoutRoom(t *testing.T) {
 	})
 }
 
-// The standbys have room, but get nothing while the active member is connected.
+// The standbys have space, but get nothing while the active member is
+// connected.
 func TestProtectedStickyGroupRefusesWhileItsActiveMemberIsFull(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	onOneAndThree(t, func(t *testing.T, start func(setup) *world) {
 		s := protecting("group:workers")
 		s.options = append(s.options, shoal.WithSharedStrategy(shoal.SharedSticky))

@@ -9,7 +9,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/base/codec"
-	"github.com/shoalmq/shoal/internal/broker/tenancy"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 )
 
@@ -71,15 +71,15 @@ func splitTrafficKey(key string) (tenant, node string) {
 	return tenant, node
 }
 
-func encodeTraffic(t tenancy.Traffic) []byte {
+func encodeTraffic(t limits.TenantTraffic) []byte {
 	b := codec.AppendUint(codec.AppendUint(nil, t.MessagesReceived), t.MessagesSent)
 	return codec.AppendUint(codec.AppendUint(b, t.BytesReceived), t.BytesSent)
 }
 
 // decodeTraffic returns zeros for a record that does not exist.
-func decodeTraffic(value []byte) tenancy.Traffic {
+func decodeTraffic(value []byte) limits.TenantTraffic {
 	r := codec.NewReader(value)
-	return tenancy.Traffic{
+	return limits.TenantTraffic{
 		MessagesReceived: r.Uint(), MessagesSent: r.Uint(), BytesReceived: r.Uint(),
 		BytesSent: r.Uint(),
 	}

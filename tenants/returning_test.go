@@ -67,6 +67,7 @@ func (g *gateway) restart(spacing time.Duration) int {
 }
 
 func TestDevicesThatReturnAreNeverRefused(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	const devices = 40
 	perPrincipal := shoal.ConnectionLimits{Principal: shoal.ConnectionLimit{Open: devices}}
 	for name, limit := range map[string]struct {
@@ -110,7 +111,7 @@ func TestDevicesThatReturnAreNeverRefused(t *testing.T) {
 	}
 }
 
-// Devices that move all the time must not make room for others.
+// Devices that move all the time must not make space for others.
 func TestDevicesThatReturnMakeNoRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := startOnDisk(t, setup{auth: limitedUsers(6)}, true)

@@ -17,6 +17,7 @@ import (
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/password"
 	"github.com/shoalmq/shoal/auth/source"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -110,6 +111,7 @@ func expectRefusal(c *mqtttest.Client, within time.Duration) {
 }
 
 func TestDeletedUserLeavesWithinAMinute(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	withDatabase(t, source.Config{}, nil, func(t *testing.T, w *onDatabase) {
 		time.Sleep(20 * time.Second)
 		ann := w.login(2, "ann", withWill("door", "open", false))
@@ -123,6 +125,7 @@ func TestDeletedUserLeavesWithinAMinute(t *testing.T) {
 }
 
 func TestRecheckSetsTheIntervalOfQueries(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	for recheck, want := range map[time.Duration]int64{0: 10, 5 * time.Minute: 2, -1: 0} {
 		withDatabase(t, source.Config{Recheck: recheck}, nil, func(t *testing.T, w *onDatabase) {
 			time.Sleep(10 * time.Second)
@@ -134,6 +137,7 @@ func TestRecheckSetsTheIntervalOfQueries(t *testing.T) {
 }
 
 func TestClientAdmittedWhileSourceWasDownLogsInAgain(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	withDatabase(t, source.Config{WhenDown: source.Allow}, nil, func(t *testing.T, w *onDatabase) {
 		w.isDown.Store(true)
 		stranger := w.connect(0, "wrong", "stranger")
@@ -145,7 +149,7 @@ func TestClientAdmittedWhileSourceWasDownLogsInAgain(t *testing.T) {
 	})
 }
 
-// own hides an Authenticator, as a wrapper of a program does.
+// own hides an Authenticator, as a wrapper of an application does.
 type own struct{ users *source.Authenticator }
 
 func (o own) Authenticate(ctx context.Context, c *shoal.Credentials) (*shoal.Principal, error) {
@@ -178,7 +182,7 @@ func TestInvalidateReachesAllNodes(t *testing.T) {
 	}
 }
 
-// tokens is the Authenticator and Reviewer of a program.
+// tokens is the Authenticator and Reviewer of an application.
 type tokens struct {
 	byPassword
 	review func(p *shoal.Principal) error
@@ -236,6 +240,7 @@ func TestReviewsOfAFleetArePaced(t *testing.T) {
 
 // Neither a delayed message nor a will is published for a user who has lost the right to it.
 func TestLaterMessagesNeedTheRightWhenTheyAreDue(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	for name, take := range map[string]func(*userTable) *sync.Map{
 		"deleted":   func(d *userTable) *sync.Map { return &d.deleted },
 		"disabled":  func(d *userTable) *sync.Map { return &d.disabled },
@@ -261,6 +266,7 @@ func TestLaterMessagesNeedTheRightWhenTheyAreDue(t *testing.T) {
 }
 
 func TestWillOfFailedNodeNeedsItsUser(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	withDatabase(t, source.Config{}, nil, func(t *testing.T, w *onDatabase) {
 		if w.cluster == nil {
 			return
@@ -277,6 +283,7 @@ func TestWillOfFailedNodeNeedsItsUser(t *testing.T) {
 }
 
 func TestDelayedMessageWaitsWhileItsSourceIsDown(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	withDatabase(t, source.Config{}, nil, func(t *testing.T, w *onDatabase) {
 		ann := w.login(0, "ann")
 		ann.Subscribe(1, "door")
@@ -288,7 +295,7 @@ func TestDelayedMessageWaitsWhileItsSourceIsDown(t *testing.T) {
 	})
 }
 
-// scoped has its rights in the Principal, as a token does. A name alone is allowed nothing.
+// scoped has its permissions in the Principal, as a token does. A name alone is allowed nothing.
 type scoped struct{ withdrawn *atomic.Bool }
 
 func (scoped) Authenticate(_ context.Context, c *shoal.Credentials) (*shoal.Principal, error) {
@@ -306,6 +313,7 @@ func (s scoped) Authorize(_ context.Context, r *shoal.AccessRequest) error {
 }
 
 func TestDelayedMessagesWithOwnAuthorizer(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	s := scoped{new(atomic.Bool)}
 	everywhere(t, setup{auth: s}, func(t *testing.T, w *world) {
 		s.withdrawn.Store(false)
@@ -387,6 +395,7 @@ func TestRevokeEndsALoginThatIsUnderWay(t *testing.T) {
 }
 
 func TestRevokeWhileANodeFails(t *testing.T) {
+	longtest.Only(t, "it simulates a cluster for a long time")
 	inCluster(t, setup{}, func(t *testing.T, w *world) {
 		w.connect(0, "", "lost", willAfter(30))
 		bob := w.connect(1, "", "bob", asUser("bob"))

@@ -12,6 +12,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/clustertest"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
@@ -70,6 +71,7 @@ func (w *world) accepted(tenant, topic string) (list []bool) {
 }
 
 func TestFullQueueRefusesOnlyWhatItsClientMayRead(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	for _, tenant := range []string{"", "acme"} {
 		d := &denials{filterOnDelivery: true}
 		s := protectingWith(d, "client:"+shoal.TenantPrefix(tenant)+"backend")
@@ -96,7 +98,7 @@ func TestFullQueueRefusesOnlyWhatItsClientMayRead(t *testing.T) {
 	}
 }
 
-// A member with room that may not read a message cannot take it in place of a full one.
+// A member with space that may not read a message cannot take it in place of a full one.
 func TestFullGroupCountsOnlyMembersThatMayRead(t *testing.T) {
 	d := &denials{filterOnDelivery: true}
 	everywhere(t, protectingWith(d, "group:workers"), func(t *testing.T, w *world) {

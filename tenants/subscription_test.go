@@ -18,6 +18,7 @@ import (
 	"github.com/shoalmq/shoal/cluster"
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/storage/disk"
 	"github.com/shoalmq/shoal/storage/memory"
@@ -163,6 +164,7 @@ func TestSubscriptionSpreadsSharedFilters(t *testing.T) {
 }
 
 func TestSubscriptionLosesNothingWhileNodesComeAndGo(t *testing.T) {
+	longtest.Only(t, "it simulates a cluster for a long time")
 	synctest.Test(t, func(t *testing.T) {
 		var h handled
 		w := threeWith(t, h.subscription(sharedReadings, takes(200*time.Millisecond)),
@@ -488,6 +490,7 @@ func TestSubscriptionDrainsIfItsHandlerPassesAnotherContext(t *testing.T) {
 
 // Each replica is the only survivor once, and forms the cluster again. Then all of them stop.
 func TestSubscriptionOutlivesClustersOfDisposableReplicas(t *testing.T) {
+	longtest.Only(t, "it simulates a cluster for a long time")
 	withBothFilters(t, func(t *testing.T, filter string) {
 		var h handled
 		w := threeWith(t, h.subscription(filter, takes(100*time.Millisecond)),

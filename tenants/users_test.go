@@ -12,6 +12,7 @@ import (
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/builtin"
 	"github.com/shoalmq/shoal/cluster/clustertest"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -19,6 +20,7 @@ import (
 // withUsers returns nodes with built-in users, and the users of the first node.
 func withUsers(t *testing.T, options ...clustertest.Option) (*clustertest.Cluster, *builtin.Users) {
 	all := make([]*builtin.Users, 3)
+	longtest.Cluster(t)
 	c := clustertest.New(t, 3, append(options, clustertest.WithBroker(func(i int) []shoal.Option {
 		u, err := builtin.New(builtin.Config{})
 		require.NoError(t, err)
@@ -75,7 +77,8 @@ func TestConnectionsOfAUserCountOnAllNodes(t *testing.T) {
 			return client.Expect(packets.TypeConnAck).(*packets.ConnAck).ReasonCode
 		}
 
-		// Of many clients that come at once, exactly as many get in as there is room for.
+		// Of many clients that come at once, exactly as many get in as there is space
+		// for.
 		for range 10 {
 			var all, admitted []*mqtttest.Client
 			for i := range 12 {
@@ -105,7 +108,8 @@ func TestConnectionsOfAUserCountOnAllNodes(t *testing.T) {
 	})
 }
 
-// The clients of a node that is cut off move at once, and more of them come than there is room for.
+// The clients of a node that is cut off move at once, and more of them come than there is space
+// for.
 func TestConnectionsOfAUserWhileANodeIsCutOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const limit = 100

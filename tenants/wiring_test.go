@@ -22,6 +22,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/hook/delayed"
 	"github.com/shoalmq/shoal/internal/base/release"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/presence"
 	"github.com/shoalmq/shoal/storage/memory"
@@ -55,6 +56,7 @@ func alone(t *testing.T, options ...shoal.Option) *world {
 // threeWith starts a cluster whose nodes have only the given options.
 func threeWith(t *testing.T, options func(node int) []shoal.Option, more ...clustertest.Option) *world {
 	t.Helper()
+	longtest.Cluster(t)
 	return &world{t: t, cluster: clustertest.New(t, 3, append(more, clustertest.WithBroker(func(node int) []shoal.Option {
 		return append(options(node), shoal.WithAuthenticator(byPassword{}))
 	}))...)}
@@ -86,7 +88,7 @@ func TestLifeOfAService(t *testing.T) {
 			},
 		}))
 		synctest.Wait()
-		require.Regexp(t, "the service cache holds the clients back.* has failed.* is down", problemsOf(t, w.single))
+		require.Regexp(t, "the service cache makes clients wait.* has failed.* is down", problemsOf(t, w.single))
 		require.NotContains(t, problemsOf(t, w.single), "hunter22")
 		time.Sleep(time.Second)
 		require.Contains(t, problemsOf(t, w.single), "panic: slip")

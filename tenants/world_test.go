@@ -15,6 +15,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/hook/delayed"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/tenants"
@@ -86,6 +87,7 @@ type world struct {
 func inCluster(t *testing.T, s setup, fn func(t *testing.T, w *world)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
+		longtest.Cluster(t)
 		w := &world{t: t}
 		if s.sharedStore {
 			s.cluster = append(s.cluster, clustertest.WithSharedStorage(clustertest.NewSharedStorage()))

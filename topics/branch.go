@@ -21,7 +21,7 @@ const (
 // firstLevel returns the first level of a label.
 func firstLevel(label string) string { return label[:levelEnd(label, 0)] }
 
-// find returns the child whose label begins with the first level of rest, or nil.
+// find returns the child whose label starts with the first level of rest, or nil.
 func (b *branch[V]) find(rest string) *node[V] {
 	if b == nil {
 		return nil
@@ -36,7 +36,7 @@ func (b *branch[V]) find(rest string) *node[V] {
 	}
 }
 
-// literal returns the child whose label begins with level, which is not a wildcard, or nil.
+// literal returns the child whose label starts with level, which is not a wildcard, or nil.
 func (b *branch[V]) literal(level string) *node[V] {
 	if b.many.m != nil {
 		return b.many.m[level]
@@ -68,7 +68,7 @@ func (b *branch[V]) put(n *node[V]) {
 	}
 }
 
-// replace replaces old by now. The labels of both begin with the same level.
+// replace replaces old by now. The labels of both start with the same level.
 func (b *branch[V]) replace(old, now *node[V]) {
 	level := firstLevel(now.label)
 	switch {

@@ -4,8 +4,8 @@ package topics
 // whether a client may subscribe. Both arguments must be valid TopicFilters without a "$share/"
 // prefix, which [ParseShare] removes. asked may also be a TopicName. Covers does not allocate.
 //
-// "a/#" covers "a", "a/b", "a/+" and "a/#". "a/+" does not cover "a/#". "#" and "+/#" cover
-// each other, but neither covers filters that begin with '$' [MQTT-4.7.2-1].
+// "a/#" covers "a", "a/b", "a/+" and "a/#". "a/+" does not cover "a/#". "#" and "+/#" cover each
+// other, but neither covers filters that start with '$' [MQTT-4.7.2-1].
 func Covers(allowed, asked string) bool {
 	if hiddenFrom(asked, allowed) {
 		return false

@@ -6,9 +6,9 @@
 //   - [Index] finds the values, such as subscriptions, whose filter matches a name.
 //   - [Names] finds the names, such as those of retained messages, that match a filter.
 //
-// Names and filters are compared byte by byte, without normalisation [MQTT-4.7.3-4]. Levels may
-// be empty: "/a" has two levels and does not match "a". Filters that begin with a wildcard do
-// not match names that begin with '$' [MQTT-4.7.2-1]. The clauses are those of MQTT 5.0.
+// Names and filters are compared byte by byte, without normalisation [MQTT-4.7.3-4]. Levels may be
+// empty: "/a" has two levels and does not match "a". Filters that start with a wildcard do not
+// match names that start with '$' [MQTT-4.7.2-1]. The clauses are those of MQTT 5.0.
 //
 // # Complexity
 //

@@ -9,8 +9,8 @@ import "strings"
 // Do not use Match to compare two filters: by its rules, "a/+" matches "a/#", so a client would
 // be allowed too much. Use [Covers] for that.
 //
-// "a/#" matches "a" as well. A filter that begins with a wildcard does not match names that
-// begin with '$' [MQTT-4.7.2-1].
+// "a/#" matches "a" as well. A filter that starts with a wildcard does not match names that start
+// with '$' [MQTT-4.7.2-1].
 func Match(filter, name string) bool {
 	if hiddenFrom(name, filter) {
 		return false
@@ -24,7 +24,7 @@ func HasWildcard(filter string) bool {
 	return strings.IndexByte(filter, '#') >= 0 || strings.IndexByte(filter, '+') >= 0
 }
 
-// hiddenFrom reports whether filter cannot match name because name begins with '$' [MQTT-4.7.2-1].
+// hiddenFrom reports whether filter cannot match name because name starts with '$' [MQTT-4.7.2-1].
 func hiddenFrom(name, filter string) bool {
 	return name != "" && name[0] == '$' && filter != "" && (filter[0] == '+' || filter[0] == '#')
 }
@@ -51,7 +51,7 @@ func matchLevels(label, name string, pos int) (end int, whole, ok bool) {
 	return pos, false, true
 }
 
-// levelEnd returns the end of the level of s that begins at pos: the position of the next slash, or
+// levelEnd returns the end of the level of s that starts at pos: the position of the next slash, or
 // the end of s.
 func levelEnd(s string, pos int) int {
 	if i := strings.IndexByte(s[pos:], '/'); i >= 0 {

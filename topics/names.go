@@ -58,10 +58,9 @@ func (x *Names[V]) Len() int {
 	return x.tree.size
 }
 
-// Match calls fn for each name that filter matches, until fn returns false. filter must be
-// valid and must not have a "$share/{ShareName}/" prefix. If it begins with a wildcard, it does
-// not match names that begin with '$' [MQTT-4.7.2-1]. The names are sorted by their levels,
-// byte by byte.
+// Match calls fn for each name that filter matches, until fn returns false. filter must be valid
+// and must not have a "$share/{ShareName}/" prefix. If it starts with a wildcard, it does not match
+// names that start with '$' [MQTT-4.7.2-1]. The names are sorted by their levels, byte by byte.
 //
 // Match works on a snapshot, so fn does not see changes that are made during the call. fn may
 // keep name, and may call any method of x.
@@ -85,7 +84,7 @@ func (x *Names[V]) MatchFrom(filter, first string, fn func(name string, v V) boo
 }
 
 // All calls fn for each name, until fn returns false. Unlike Match with "#", it includes the names
-// that begin with '$'. Otherwise it is like Match.
+// that start with '$'. Otherwise it is like Match.
 func (x *Names[V]) All(fn func(name string, v V) bool) { x.From("", fn) }
 
 // From is All for the names that are not less than first; see MatchFrom.

@@ -96,7 +96,7 @@ func (r *Rewrite) Filters() (client, broker string) { return r.client.filter, r.
 
 // ToBroker translates a TopicName or TopicFilter of the client. It returns false if that does not
 // match. A filter matches if everything that it covers does: "old/a/temp" and "old/+/temp" match
-// "old/+/temp", and "old/#" does not. No wildcard stands for a first level that begins with "$".
+// "old/+/temp", and "old/#" does not. No wildcard stands for a first level that starts with "$".
 func (r *Rewrite) ToBroker(topic string) (string, bool) {
 	return translate(topic, &r.client, &r.broker)
 }

@@ -11,10 +11,10 @@ type Shared struct {
 	Filter string
 }
 
-// ParseShare splits "$share/{ShareName}/{filter}". ok is false if filter does not begin with
-// "$share/" and is thus an ordinary filter, which is not an error. err is one of
-// [ErrShareName], [ErrShareWildcard] and [ErrShareFilter] [MQTT-4.8.2-1] [MQTT-4.8.2-2].
-// ParseShare does not check s.Filter; use [ValidateFilter] for that.
+// ParseShare splits "$share/{ShareName}/{filter}". ok is false if filter does not start with
+// "$share/" and is thus an ordinary filter, which is not an error. err is one of [ErrShareName],
+// [ErrShareWildcard] and [ErrShareFilter] [MQTT-4.8.2-1] [MQTT-4.8.2-2]. ParseShare does not check
+// s.Filter; use [ValidateFilter] for that.
 //
 // The strings in s share the memory of filter.
 func ParseShare(filter string) (s Shared, ok bool, err error) {

@@ -32,11 +32,11 @@ const (
 	minItems = maxItems / 2
 )
 
-// spareItems is the room by which a leaf grows.
+// spareItems is the space by which a leaf grows.
 const spareItems = 4
 
 // freeze returns the root of a view of the current contents. The view can be read without a lock,
-// and is valid for ever.
+// and is valid forever.
 func (t *tree[V]) freeze() *page[V] {
 	t.epoch++
 	return t.root
@@ -181,7 +181,7 @@ func (t *tree[V]) feedBelow(p *page[V], i int) {
 func (t *tree[V]) splitBelow(p *page[V], i int) {
 	left := t.ownBelow(p, i)
 	middle := left.items[minItems]
-	// The right half gets the spare room. If names are added in order, the left one never grows.
+	// The right half gets the spare space. If names are added in order, the left one never grows.
 	items := left.items
 	left.items = slices.Clone(items[:minItems])
 	right := &page[V]{epoch: t.epoch, items: slices.Delete(items, 0, minItems+1)}

@@ -244,7 +244,7 @@ func (n *node[V]) descend(dst []V, name string, pos int) []V {
 	}
 }
 
-// hasLevels reports whether s begins with the complete levels of prefix.
+// hasLevels reports whether s starts with the complete levels of prefix.
 func hasLevels(s, prefix string) bool {
 	return strings.HasPrefix(s, prefix) && (len(s) == len(prefix) || s[len(prefix)] == '/')
 }

@@ -10,9 +10,8 @@ const MaxLength = 65535
 
 // ValidateName returns an error if name is not a valid TopicName. It does not allocate.
 //
-// A TopicName has 1 to [MaxLength] bytes of well-formed UTF-8, without U+0000, '+' and '#'.
-// Names that begin with '$' are valid. The caller must decide whether a client may publish to
-// them.
+// A TopicName has 1 to [MaxLength] bytes of well-formed UTF-8, without U+0000, '+' and '#'. Names
+// that start with '$' are valid. The caller must decide whether a client may publish to them.
 func ValidateName(name string) error {
 	if err := validateText(name); err != nil {
 		return err
@@ -25,9 +24,9 @@ func ValidateName(name string) error {
 
 // ValidateFilter returns an error if filter is not a valid TopicFilter. It does not allocate.
 //
-// The rules are the same as for [ValidateName], except that '#' is allowed as the last level,
-// and '+' as any level. A filter that begins with "$share/" must be a valid shared
-// subscription; see [ParseShare].
+// The rules are the same as for [ValidateName], except that '#' is allowed as the last level, and
+// '+' as any level. A filter that starts with "$share/" must be a valid shared subscription; see
+// [ParseShare].
 func ValidateFilter(filter string) error {
 	if err := validateText(filter); err != nil {
 		return err

@@ -151,8 +151,17 @@ export async function logIn({ token, keep, username, password }) {
   return `Logged in as ${caller.name}.`;
 }
 
+// A token stays valid on the server, so each tab must forget it and end its own requests.
+const logouts = new BroadcastChannel("shoal.logout");
+logouts.onmessage = () => {
+  forgetToken();
+  location.reload();
+};
+
+/** Logs out in all tabs of this browser. */
 export async function logOut() {
   forgetToken();
+  logouts.postMessage(null);
   await send("POST", "dashboard/logout", {}).catch(() => {}); // the page shows it if the node is away
   location.reload();
 }

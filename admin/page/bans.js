@@ -1,19 +1,23 @@
 // Bans.
 import { action, api, operate } from "./api.js";
-import { card, control, h, heading, input, inTenant, name, select, splitTenant, update } from "./dom.js";
+import { card, checkbox, control, h, heading, input, inTenant, name, select, splitTenant, update } from "./dom.js";
 import { moment } from "./format.js";
 import { list, search } from "./live.js";
 
-/** @param {Api.Client} [client] whose names the form begins with */
+/** Says how long a ban lasts, and why. @param {Api.Ban} ban */
+export const terms = (ban) => (ban.until ? "until " + moment(ban.until) : "permanently") + (ban.reason ? ": " + ban.reason : "");
+
+/** @param {Api.Client} [client] whose names the form starts with */
 export function addBan(client) {
   const { tenant, own } = splitTenant(client?.client_id ?? "");
   /** @type {Record<string, string>} */
   const names = { client_id: own, user: client?.user ?? "", address: client?.address.replace(/^\[?(.*?)\]?:\d+$/, "$1") ?? "" };
   const tenantField = input("Tenant of the client, if it has one", { name: "tenant", value: tenant });
   const hits = h("p", { class: "wide notice plain", role: "status" }, "Give a name, to see which clients the ban hits.");
+  const existing = h("p", "notice warn"), replace = h("div", { class: "wide", hidden: true }, existing, checkbox("Replace it, even by a shorter ban", "replace"));
   const target = h("div", "stack wide",
     select("Kind", "kind", [["client_id", "ClientID"], ["user", "User, in all tenants"], ["address", "IP address or network"]]),
-    input("Name or address", { name: "who", required: true, value: own }), tenantField, hits);
+    input("Name or address", { name: "who", required: true, value: own }), tenantField, hits, replace);
   const value = (/** @type {string} */ key) => control(target, key).value;
   /** @returns {Api.BanRef} */
   const named = () => ({ [value("kind")]: value("kind") === "client_id" ? inTenant(value("tenant").trim(), value("who")) : value("who") });
@@ -33,19 +37,25 @@ export function addBan(client) {
     const ban = named();
     if (!value("who")) return;
     // An operator must be able to ban even if nobody can tell whom that hits.
-    const { clients, summary } = await api("GET /bans/preview", ban).catch((error) => ({ clients: 0, summary: error.message }));
+    /** @type {Pick<Api.BanEffect, "clients" | "summary" | "existing">} */
+    const effect = await api("GET /bans/preview", ban).catch((error) => ({ clients: 0, summary: error.message }));
     if (JSON.stringify(ban) !== JSON.stringify(named())) return;
     shown = JSON.stringify(ban);
-    say(clients ? "plain" : "warn", summary, clients ? "Ban" : "Ban anyway");
+    say(effect.clients ? "plain" : "warn", effect.summary, effect.clients ? "Ban" : "Ban anyway");
+    replace.hidden = !effect.existing;
+    update(existing, effect.existing && `Already banned ${terms(effect.existing)}. A new ban can only extend this one.`);
   }
 
   target.addEventListener("input", (event) => {
+    if (event.target === control(target, "replace")) return;
     if (event.target === control(target, "kind")) {
       tenantField.hidden = value("kind") !== "client_id";
       if (client) control(target, "who").value = names[value("kind")];
       control(target, "who").dispatchEvent(new Event("input"));
     }
     shown = "";
+    replace.hidden = true;
+    control(target, "replace").checked = false;
     say("plain", value("who") ? "Searching…" : "Give a name, to see which clients the ban hits.", "Ban");
     clearTimeout(timer);
     timer = setTimeout(preview, 250);
@@ -58,13 +68,13 @@ export function addBan(client) {
       select("For", "seconds", [["600", "10 minutes"], ["3600", "1 hour"], ["86400", "1 day"], ["0", "ever"]], "3600"),
       input("Reason, which MQTT 5 clients get", { name: "reason" }),
     ],
-  }, async ({ seconds, reason }) => {
+  }, async ({ seconds, reason, replace: replaces }) => {
     if (shown !== JSON.stringify(named())) {
       await preview();
       throw new Error("Nothing is banned yet. Check whom the ban hits, and then confirm it.");
     }
-    const { effect } = await api("POST /bans", { ...named(), seconds: Number(seconds), reason });
-    return `The ban is in effect. ${effect?.summary ?? ""}`; // a node of an earlier version tells no effect
+    const ban = await api("POST /bans", { ...named(), seconds: Number(seconds), reason, replace: !!replaces || undefined });
+    return `The ban is in effect ${terms(ban)}. ${ban.effect?.summary ?? ""}`; // a node of an earlier version tells no effect
   });
   preview();
 }

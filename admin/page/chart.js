@@ -150,12 +150,23 @@ const timeSteps = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200
  * @param {string} label @param {string} tone the name of a variable of the style sheet
  */
 export function pointsChart(label, tone) {
-  const last = h("b"), area = h("div", { class: "plot", role: "img", "aria-label": label + ", over time" });
+  const value = h("span", "value"), area = h("div", { class: "plot", role: "img", "aria-label": label + ", over time" });
   /** @type {uPlot | undefined} */
   let plot;
   /** @type {uPlot.AlignedData} */
   let data = [[], []];
+  /** @type {Points} */
+  let points = { label, times: [], values: [] };
   let from = 0, to = 0, look = "", isRemoved = false;
+  /** What one step of the data stands for. uPlot finds no ticks for very large or small numbers. */
+  let unit = 1;
+
+  /** Shows the reading at the cursor with its time, or else the last one. */
+  function showValue() {
+    const at = plot?.cursor.idx ?? -1, time = points.times[at];
+    update(value, time !== undefined && h("span", "muted", moment(new Date(time * 1000).toISOString())),
+      h("b", {}, reading(points.values[at] ?? points.values[points.values.length - 1])));
+  }
 
   /** @param {number} time */
   const timeLabel = (time) => (to - from > day ? moment(new Date(time * 1000).toISOString()).slice(5, 16) : clock(time * 1000));
@@ -169,11 +180,16 @@ export function pointsChart(label, tone) {
     plot?.destroy();
     plot = new uPlot({
       width: area.clientWidth, height: area.clientHeight, padding: [em, 3 * em, 0, 0],
-      legend: { show: false }, cursor: { show: false },
-      scales: { x: { range: () => [Math.min(from, to - 1), to] } },
+      legend: { show: false }, cursor: { y: false, drag: { x: false, y: false }, sync: { key: "readings" } },
+      hooks: { setCursor: [showValue] },
+      scales: {
+        x: { range: () => [Math.min(from, to - 1), to] },
+        // uPlot's own range leaves out readings that share the first or the last time.
+        y: { range: () => uPlot.rangeNum(Math.min(...points.values) / unit, Math.max(...points.values) / unit, 0.1, true) },
+      },
       axes: [
         { ...x, space: 8 * em, incrs: timeSteps, values: (_, ticks) => ticks.map(timeLabel) },
-        { ...y, values: (_, ticks) => ticks.map(reading) },
+        { ...y, values: (_, ticks) => ticks.map((tick) => reading(tick * unit)) },
       ],
       series: [{}, { stroke: colour(tone), width: 2 }],
     }, data, area);
@@ -181,14 +197,16 @@ export function pointsChart(label, tone) {
 
   const sizes = new ResizeObserver(() => requestAnimationFrame(draw));
   sizes.observe(area);
-  const element = h("section", "card chart", h("h2", {}, name(label), last), area);
+  const element = h("section", "card chart", h("h2", {}, name(label), value), area);
   return {
     element,
-    /** @param {Points} points @param {number} first @param {number} latest the ends of the axis of time */
-    show({ times, values }, first, latest) {
-      data = [times, values], from = first, to = latest;
-      update(last, reading(values[values.length - 1]));
+    /** @param {Points} fresh @param {number} first @param {number} latest the ends of the axis of time */
+    show(fresh, first, latest) {
+      const largest = Math.max(...fresh.values.map(Math.abs));
+      unit = largest >= 1e15 || largest > 0 && largest < 1e-6 ? 10 ** Math.max(Math.floor(Math.log10(largest)), -300) : 1;
+      points = fresh, data = [fresh.times, fresh.values.map((n) => n / unit)], from = first, to = latest;
       draw();
+      showValue();
     },
     remove() {
       isRemoved = true;

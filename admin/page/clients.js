@@ -1,9 +1,9 @@
 // The list of clients, and one client in detail.
 import { action, api, mayRead, operate, Refusal } from "./api.js";
-import { addBan } from "./bans.js";
+import { addBan, terms } from "./bans.js";
 import {
-  badge, card, clientLink, empty, facts, failure, h, heading, href, input, inTenant, name,
-  ownName, select, selectQoS, splitTenant, stateBadge, table, update,
+  badge, card, clientLink, empty, facts, failure, h, heading, href, input, inTenant, name, ownName, publisherOf, select, selectQoS,
+  splitTenant, stateBadge, table, update,
 } from "./dom.js";
 import { age, bytes, compact, count, counted, moment, payload, since, span, words } from "./format.js";
 import { cluster, list, poll, search } from "./live.js";
@@ -37,7 +37,7 @@ export function clients(parameters, signal) {
     selected.column,
     ["ClientID", (c) => clientLink(c.client_id)],
     clustered && ["Node", (c) => c.node, "tight"],
-    ["State", (c) => stateBadge(c.state)],
+    ["State", (c) => [stateBadge(c.state), c.ban && [" ", badge("bad", "banned")]]],
     ["For", (c) => since(changedAt(c)), "number"],
     ["User", (c) => name(c.user)],
     ["Address", (c) => c.address, "tight"],
@@ -98,6 +98,8 @@ function connection(c) {
   const n = c.connection, at = changedAt(c);
   return card("Connection", facts([
     ["State", [stateBadge(c.state), at && ` for ${since(at)}, since ${moment(at)}`]],
+    ["Banned", c.ban && [h("bdi", "text alarming", terms(c.ban)), h("small", {},
+      h("a", { href: href("bans", { search: c.ban.client_id ?? c.ban.user ?? c.ban.address }) }, `a ban of its ${c.ban.client_id ? "ClientID" : c.ban.user ? "user" : "address"}`))]],
     ["Ended because", c.disconnect_reason],
     ["Node", c.node && h("b", {}, c.node)],
     ["User", c.user && name(c.user)],
@@ -117,14 +119,16 @@ function connection(c) {
 /** @param {Api.ClientDetail} c */
 function session(c) {
   const held = c.queued + c.in_flight;
-  const full = Math.max(held / c.queue_limit || 0, c.queued_bytes / c.queue_bytes_limit || 0);
+  const isLimited = c.queue_limit > 0 || c.queue_bytes_limit > 0;
+  const full = Math.max(c.queue_limit && held / c.queue_limit, c.queue_bytes_limit && c.queued_bytes / c.queue_bytes_limit);
   const ends = c.expires_at ? moment(c.expires_at)
     : c.session_expiry === 0 ? "with the connection"
       : c.session_expiry === 2 ** 32 - 1 ? "never" : span(c.session_expiry) + " after the connection";
   return card("Session", facts([
-    ["Queue", [h("meter", { value: full, low: 0.7, high: 0.95, optimum: 0, "aria-label": "Use of the queue" }),
-      `${count(held)} of ${count(c.queue_limit)} messages, ${bytes(c.queued_bytes)} of ${bytes(c.queue_bytes_limit)} `,
-      full >= 1 && badge("bad", "full")]],
+    ["Queue", [isLimited && h("meter", { value: full, low: 0.7, high: 0.95, optimum: 0, "aria-label": "Use of the queue" }),
+      c.queue_limit ? `${count(held)} of ${count(c.queue_limit)} messages` : counted(held, "message"),
+      `, ${bytes(c.queued_bytes)}${c.queue_bytes_limit ? " of " + bytes(c.queue_bytes_limit) : ""} `,
+      full >= 1 && badge("bad", "full"), !isLimited && h("small", {}, "limited only by the space for all queues")]],
     ["In flight", count(c.in_flight) + (c.connection ? ` of at most ${count(c.connection.receive_maximum)}` : "")],
     ["Oldest message", held > 0 && "at least " + span(c.oldest_age)],
     ["Ends", ends],
@@ -189,7 +193,7 @@ function queue(client_id, tool, signal) {
       ["Topic", (m) => ownName(client_id, m.topic)],
       ["State", (m) => badge(m.in_flight ? "warn" : "plain", m.in_flight ? "in flight" : "waiting")],
       ["QoS", (m) => m.qos, "number"], ["Size", (m) => bytes(m.size), "number"], ["Age", age, "number"],
-      ["From", (m) => clientLink(m.publisher)],
+      ["From", (m) => publisherOf(m)],
       mayRead() && ["Payload", (m) => payload(m, 80)],
     ]).element);
 }

@@ -17,8 +17,8 @@ function remove(c) {
 
 /** @type {import("./page.js").View} */
 export function consumers(_, signal) {
-  return [heading("Consumers", h("span", "muted", "What waits for bridges, message rules and subscriptions of the program.")),
-    card("", list(signal, "There is no bridge, message rule or subscription with a name.", () => api("GET /consumers", {}, signal), [
+  return [heading("Consumers", h("span", "muted", "What waits for bridges, message rules and durable subscriptions.")),
+    card("", list(signal, "There is no bridge, message rule or durable subscription.", () => api("GET /consumers", {}, signal), [
       ["Consumer", (c) => name(c.name)],
       ["State", (c) => (c.unused ? badge("warn", "unused") : badge("good", "used")), "tight"],
       ["Backlog", (c) => [count(c.queued), c.queued > 0 && h("small", {}, bytes(c.queued_bytes))], "number"],

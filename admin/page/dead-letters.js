@@ -1,6 +1,6 @@
 // Dead letters: the bridges that keep some, and those of one bridge by reason and one by one.
 import { action, api, mayRead, needs, operate } from "./api.js";
-import { badge, button, card, clientLink, empty, facts, failure, h, heading, href, name, table, update } from "./dom.js";
+import { badge, button, card, empty, facts, failure, h, heading, href, name, publisherOf, table, update } from "./dom.js";
 import { bytes, count, counted, moment, payload } from "./format.js";
 import { list, poll } from "./live.js";
 
@@ -38,7 +38,7 @@ export function deadLetters(_, signal) {
 const letter = (bridge, l) => card(`Dead letter ${l.id}`,
   facts([
     ["Reason", reasonText(l.reason)], ["Message rule", l.rule && name(l.rule)], ["Topic", name(l.topic)],
-    ["Publisher", l.publisher && clientLink(l.publisher)], ["Arrived", moment(l.arrived_at)], ["Set aside", moment(l.set_aside_at)],
+    ["Publisher", (l.publisher || l.user) && publisherOf(l)], ["Arrived", moment(l.arrived_at)], ["Dead-lettered", moment(l.set_aside_at)],
     ["Message ID", name(l.message_id)], ["QoS", l.qos], ["Size", bytes(l.size)],
     ["Content type", l.content_type && name(l.content_type)], ["Response topic", l.response_topic && name(l.response_topic)],
     ["User properties", l.user_properties?.map((p) => h("div", {}, name(p.name), ": ", name(p.value)))],
@@ -89,7 +89,7 @@ export function bridgeLetters(parameters, signal) {
     if (chosen === undefined) return update(detail, card("", empty("Choose a dead letter to see its message.")));
     try {
       const [l] = (await api("GET /dead-letters", { bridge, ids: String(chosen), payloads: true }, signal)).items;
-      update(detail, l ? letter(bridge, l) : card("", empty("This dead letter is gone: it was delivered, discarded, or set aside for another reason.")));
+      update(detail, l ? letter(bridge, l) : card("", empty("This dead letter is gone: it was delivered, discarded, or dead-lettered for another reason.")));
     } catch (error) {
       update(detail, failure(error));
     }

@@ -20,10 +20,16 @@ const verdicts = /** @type {const} */ ({
 /** The causes for which a message waits in vain. */
 const lockedOut = ["banned", "user_refused", "tenant_inactive"];
 
+/** Returns the tone and the title of the banner. @param {Api.Explanation} e */
+function conclusion(e) {
+  if (e.verdict === "queued" && lockedOut.includes(e.cause ?? "")) return ["bad", "The client cannot connect to get the message"];
+  if (e.verdict === "delivered" && e.lost) return ["warn", "The message would arrive, but earlier ones were lost: " + e.lost];
+  return verdicts[e.verdict];
+}
+
 /** @param {Api.Explanation} e @param {string} topic */
 function explanation(e, topic) {
-  const [tone, title] = e.verdict === "queued" && lockedOut.includes(e.cause ?? "")
-    ? ["bad", "The client cannot connect to get the message"] : verdicts[e.verdict];
+  const [tone, title] = conclusion(e);
   return [
     h("section", "banner verdict " + tone, h("div", {}, h("b", {}, title), h("p", {}, e.summary))),
     h("div", "halves",
@@ -91,7 +97,7 @@ export function trace(parameters, signal) {
     columns, (a, b) => Date.parse(a.time) - Date.parse(b.time) || fraction(a) - fraction(b), "shoal-trace");
   return [heading("Trace"), card("", form(({ client_id, filter, address, seconds, payloads }) => {
     if (!client_id && !filter && !address) throw new Error("Give a ClientID, a topic filter or an address.");
-    events.start((stop, each) => follow("GET /trace",
+    events.start([client_id, filter, address].filter(Boolean).join(", "), (stop, each) => follow("GET /trace",
       { client_id, filter, address, seconds: Number(seconds), payload_bytes: payloads ? 200 : 0 }, stop, each));
   },
   input("ClientID", { name: "client_id", value: parameters.get("client_id") ?? "", "data-first": true }),

@@ -140,6 +140,11 @@ export function clientLink(id) {
   return h("a", { href: href("client", { id }) }, name(own), tenant && h("small", {}, "tenant ", name(tenant)));
 }
 
+/** Shows who has published a message: the client, and the user as whom it was authenticated. @param {{publisher: string, user?: string}} m */
+export function publisherOf(m) {
+  return h("span", {}, (m.publisher || !m.user) && clientLink(m.publisher), m.user && h("small", {}, "user ", name(m.user)));
+}
+
 /** @param {"good" | "warn" | "bad" | "plain"} tone @param {string} text */
 export const badge = (tone, text) => h("span", "badge " + tone, text);
 
@@ -198,7 +203,7 @@ export function input(label, attributes) {
   const note = h("small", "spaced");
   function check() {
     const text = field.type === "password" ? "" : field.value;
-    note.textContent = /\s$/.test(text) ? "This ends with a space." : /^\s/.test(text) ? "This begins with a space." : "";
+    note.textContent = /\s$/.test(text) ? "This ends with a space." : /^\s/.test(text) ? "This starts with a space." : "";
   }
   field.addEventListener("input", check);
   check();
@@ -255,18 +260,13 @@ export function form(action, ...children) {
 /**
  * Opens a dialog. It closes when its action has succeeded, and shows what that returns. It also
  * closes when the view is left, since its question is about that view.
- * @param {{title: string, text: Child, fields?: Child, verb: string, danger?: boolean}} contents
+ * @param {{title: string, text: Child, fields?: Child, verb: string, danger?: boolean, dismiss?: string}} contents
  * @param {(values: Record<string, string>) => Promise<string>} action
  */
-export function ask({ title, text, fields, verb, danger }, action) {
+export function ask({ title, text, fields, verb, danger, dismiss = "Cancel" }, action) {
   const close = () => dialog.close();
-  const onclose = () => {
-    removeEventListener("hashchange", close);
-    dialog.remove();
-  };
   /** @type {HTMLDialogElement} */
-  const dialog = h("dialog", { "aria-labelledby": "dialog-title", onclose },
-    h("h2", { id: "dialog-title" }, title), h("p", {}, text),
+  const dialog = openDialog(title, "", h("p", {}, text),
     form(async (values) => {
       toast(await action(values).catch((error) => {
         if (dialog.open) throw error;
@@ -275,10 +275,28 @@ export function ask({ title, text, fields, verb, danger }, action) {
       close();
       dispatchEvent(new Event("changed"));
     }, fields, h("div", "buttons",
-      button("Cancel", close), submit(verb, danger ? "danger solid" : "primary"))));
+      button(dismiss, close), submit(verb, danger ? "danger solid" : "primary"))));
+}
+
+/** Opens a dialog that only shows something. @param {string} title @param {...Child} children */
+export function show(title, ...children) {
+  /** @type {HTMLDialogElement} */
+  const dialog = openDialog(title, "large", h("div", "stack", ...children, h("div", "buttons", button("Close", () => dialog.close()))));
+}
+
+/** @param {string} title @param {string} kind @param {...Child} children */
+function openDialog(title, kind, ...children) {
+  const close = () => dialog.close();
+  const onclose = () => {
+    removeEventListener("hashchange", close);
+    dialog.remove();
+  };
+  /** @type {HTMLDialogElement} */
+  const dialog = h("dialog", { class: kind, "aria-labelledby": "dialog-title", onclose }, h("h2", { id: "dialog-title" }, title), ...children);
   addEventListener("hashchange", close);
   document.body.append(dialog);
   dialog.showModal();
+  return dialog;
 }
 
 /** Lets the browser save a file. @param {string} file its name @param {Blob} contents */

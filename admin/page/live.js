@@ -1,9 +1,12 @@
 // What refreshes itself: the state of the cluster with its history, and lists.
 import { api, caller, identify, Refusal } from "./api.js";
 import { button, empty, failure, h, table, update } from "./dom.js";
+import { clock } from "./format.js";
 import { countersOf, recorder } from "./history.js";
 
 const interval = 2000; // milliseconds
+// A list says that it is outdated if its rows are so old, or its search has changed so long ago.
+const maxAge = 4 * interval, maxSearch = 300;
 const historySeconds = 3600;
 
 export const cluster = {
@@ -99,7 +102,8 @@ export async function loadPast() {
 }
 
 /**
- * A table with pages that refreshes itself.
+ * A table with pages that refreshes itself. Its note says so while the rows are outdated, and dims
+ * what follows it.
  * @template T
  * @param {AbortSignal} signal
  * @param {string} none the text for an empty list
@@ -107,10 +111,17 @@ export async function loadPast() {
  * @param {import("./dom.js").Column<T>[] | (() => import("./dom.js").Column<T>[])} columns
  */
 export function list(signal, none, load, columns) {
+  const note = h("p", { class: "notice plain outdated", role: "status", hidden: true });
   const element = h("div", "list", empty("Loading…"));
-  let cursors = [""];
+  let cursors = [""], timer = 0;
+  /** @param {number} delay @param {string} text */
+  function warnAfter(delay, text) {
+    clearTimeout(timer);
+    timer = setTimeout(() => Object.assign(note, { textContent: text, hidden: false }), delay);
+  }
   const turn = (/** @type {string[]} */ to) => {
     cursors = to;
+    warnAfter(maxSearch, "Loading… What you see still belongs to the previous search or page.");
     refresh();
   };
   const refresh = poll(signal, async () => {
@@ -119,6 +130,8 @@ export function list(signal, none, load, columns) {
     try {
       const { items, next, unanswered = [] } = await load(shown[shown.length - 1]);
       if (shown !== cursors) return;
+      note.hidden = true;
+      warnAfter(maxAge, `This view is from ${clock(Date.now())}, and is being refreshed.`);
       update(element,
         h("div", {}, unanswered.map((u) =>
           h("p", "notice warn", `This list is incomplete: ${u.node} did not answer (${u.reason}).`))),
@@ -128,10 +141,13 @@ export function list(signal, none, load, columns) {
           h("button", { type: "button", disabled: shown.length < 2, onclick: () => turn(shown.slice(0, -1)) }, "Previous"),
           h("button", { type: "button", disabled: !next, onclick: () => turn([...shown, next ?? ""]) }, "Next")));
     } catch (error) {
-      if (shown === cursors) update(element, failure(error), shown.length > 1 && button("First page", () => turn([""])));
+      if (shown !== cursors) return;
+      clearTimeout(timer);
+      note.hidden = true;
+      update(element, failure(error), shown.length > 1 && button("First page", () => turn([""])));
     }
   });
-  return { element, refresh, restart: () => turn([""]) };
+  return { element: h("div", {}, note, element), note, refresh, restart: () => turn([""]) };
 }
 
 /**

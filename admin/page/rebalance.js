@@ -13,7 +13,7 @@ const shares = (r) => table(r.nodes, [
   !!r.started_at && ["Disconnected", (n) => count(n.disconnected), "number"],
 ]);
 
-/** Shows the plan, and begins the rebalance if that is confirmed. */
+/** Shows the plan, and starts the rebalance if that is confirmed. */
 export async function planRebalance() {
   if (!needs("operate")) return;
   try {
@@ -28,7 +28,7 @@ export async function planRebalance() {
         input("Clients per second, at most", { name: "rate", type: "number", min: 1, max: 1e6, value: plan.rate, required: true })],
     }, async ({ rate }) => {
       await api("POST /rebalance", { rate: Number(rate) });
-      return "The rebalance has begun.";
+      return "The rebalance has started.";
     });
   } catch (error) {
     toast(`${error instanceof Error ? error.message : error}.`);
@@ -52,7 +52,7 @@ export function rebalanceCard(signal) {
       running = r.running;
       update(element, r.started_at && card([r.running ? "Rebalance" : "Last rebalance", r.running && action("Stop", stop)],
         h("p", {}, r.running ? badge("warn", "running") : r.even ? badge("good", "even") : badge("plain", "uneven"),
-          ` ${capital(r.summary)}.`, h("small", {}, `Begun at ${moment(r.started_at)} by ${r.node}, at up to ${count(r.rate)} per second`)),
+          ` ${capital(r.summary)}.`, h("small", {}, `Started at ${moment(r.started_at)} by ${r.node}, at up to ${count(r.rate)} per second`)),
         r.running && h("progress", { value: r.disconnected, max: r.disconnected + r.remaining || 1, "aria-label": "Progress" }),
         shares(r)));
     } catch (error) {

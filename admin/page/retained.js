@@ -1,6 +1,6 @@
 // Retained messages, as a tree of topics or as the list for a filter.
 import { action, api, mayRead, needs, operate } from "./api.js";
-import { button, card, clientLink, empty, facts, failure, h, heading, input, name, toast, update } from "./dom.js";
+import { button, card, empty, facts, failure, h, heading, input, name, publisherOf, toast, update } from "./dom.js";
 import { age, bytes, count, counted, moment, payload } from "./format.js";
 import { list, poll, search } from "./live.js";
 
@@ -23,7 +23,7 @@ async function askToDelete(filter) {
 /** @param {Api.Message} m */
 const message = (m) => [
   facts([
-    ["QoS", m.qos], ["Size", bytes(m.size)], ["Age", age(m)], ["Publisher", m.publisher && clientLink(m.publisher)],
+    ["QoS", m.qos], ["Size", bytes(m.size)], ["Age", age(m)], ["Publisher", (m.publisher || m.user) && publisherOf(m)],
     ["Expires", moment(m.expires_at)], ["Content type", m.content_type && name(m.content_type)],
     ["Response topic", m.response_topic && name(m.response_topic)],
     ["User properties", m.user_properties?.map((p) => h("div", {}, name(p.name), ": ", name(p.value)))],

@@ -105,7 +105,7 @@ function editor(list, saved, signal) {
   const first = saved?.rule ?? { name: "", filters: [], actions: [{}] };
   /** @returns {Api.Rule} */
   const read = () => ({
-    name: control(fields, "name").value.trim(), version: first.version, disabled: first.disabled,
+    name: control(fields, "name").value.trim(), version: first.version, disabled: !control(fields, "enabled").checked,
     filters: control(fields, "filters").value.split("\n").filter((f) => f.trim()), if: control(fields, "if").value,
     actions: [...fields.querySelectorAll(".action")].map((a) => ({
       bridge: control(a, "bridge").value, topic: control(a, "topic").value, payload: control(a, "payload").value,
@@ -126,9 +126,10 @@ function editor(list, saved, signal) {
     location.hash = href("rules");
   },
   input("Name", { name: "name", required: true, readonly: !!saved, value: first.name, placeholder: "too-hot", "data-first": true }),
+  checkbox("Enabled", "enabled", !first.disabled),
   area("Topic filters, one on each line", "filters", first.filters.join("\n"), "sensors/+/temperature"),
   area("Condition; empty for all messages", "if", first.if, "json.value > 30"),
-  h("p", "muted wide", "Expressions have topic, levels[0], payload, json.FIELD, client, qos, retain, time, id and properties.user.NAME."),
+  h("p", "muted wide", "Expressions have topic, levels[0], payload, json.FIELD, client, user, qos, retain, time, created, id and properties.user.NAME."),
   first.actions.map((a) => actionFields(a, list.bridges)), buttons);
 
   const result = h("div", { class: "trial", "aria-live": "polite" });
@@ -142,7 +143,7 @@ function editor(list, saved, signal) {
   input("Topic of a sample", { name: "sample_topic", required: true, placeholder: "sensors/hall/temperature" }),
   input("Its payload", { name: "sample", placeholder: '{"value": 31}' }), operates(submit("Try the sample", "")),
   action("Try live traffic", () => needs("operate") &&
-    live.start((stop, each) => follow("GET /rules/watch", { rule: JSON.stringify(read()) }, stop, each))));
+    live.start("", (stop, each) => follow("GET /rules/watch", { rule: JSON.stringify(read()) }, stop, each))));
   // A result is that of the rule and the sample as they were.
   const forget = () => {
     result.replaceChildren();
@@ -151,7 +152,9 @@ function editor(list, saved, signal) {
   fields.addEventListener("input", forget);
   fields.addEventListener("click", ({ target }) => target instanceof HTMLButtonElement && target.type === "button" && forget());
   sample.addEventListener("input", () => result.replaceChildren());
-  return [card("", fields), card("Try it", sample, result, live.element)];
+  const warning = saved?.problem ? failure("This rule is broken, and gets no messages: " + saved.problem)
+    : first.disabled && h("p", "notice warn", "This rule is disabled, so it gets no messages.");
+  return [card("", warning, fields), card("Try it", sample, result, live.element)];
 }
 
 /** @type {import("./page.js").View} */

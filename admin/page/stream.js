@@ -1,6 +1,6 @@
 // A table of the items of a stream, the newest first.
 import { needs } from "./api.js";
-import { badge, button, empty, failure, h, save, table, update } from "./dom.js";
+import { badge, button, empty, failure, h, name, save, table, update } from "./dom.js";
 import { count, stamp } from "./format.js";
 
 const mostRows = 300, mostSaved = 10_000;
@@ -11,15 +11,18 @@ const mostRows = 300, mostSaved = 10_000;
  * @param {string} idle the text before the first start
  * @param {import("./dom.js").Column<T>[]} columns
  * @param {(a: T, b: T) => number} [order]
- * @param {string} [file] begins the name of the file with the items; without it, they cannot be downloaded
+ * @param {string} [file] starts the name of the file with the items; without it, they cannot be downloaded
  */
 export function stream(view, idle, columns, order, file) {
   const element = h("div", "stream", empty(idle));
   /** @type {AbortController | undefined} */
   let current;
 
-  /** @param {(signal: AbortSignal, each: (line: {kind: string, item?: T, skipped?: number}) => void) => Promise<void>} follow */
-  async function start(follow) {
+  /**
+   * @param {string} subject what is followed, which stays visible while the form is edited
+   * @param {(signal: AbortSignal, each: (line: {kind: string, item?: T, skipped?: number}) => void) => Promise<void>} follow
+   */
+  async function start(subject, follow) {
     if (!needs("read")) return;
     current?.abort();
     const run = (current = new AbortController());
@@ -43,7 +46,7 @@ export function stream(view, idle, columns, order, file) {
       items = items.slice(-mostRows);
       const running = state === "running";
       update(element,
-        h("div", "tools", badge(running ? "good" : "plain", state),
+        h("div", "tools", badge(running ? "good" : "plain", state), subject && name(subject),
           h("span", "muted", total > mostRows ? `the last ${mostRows} of ${count(total)}` : `${total} so far`),
           left > 0 && h("span", "muted", `${count(left)} left out, because they came too fast`),
           running && button("Stop", () => run.abort()),

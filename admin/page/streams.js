@@ -1,9 +1,9 @@
 // Streams: their sizes, and the history of some topics as a table and a plot.
 import { action, api, mayRead, needs, operate } from "./api.js";
-import { badge, button, card, clientLink, empty, h, heading, href, inTenant, input, name, select, splitTenant } from "./dom.js";
-import { bytes, moment, payload, since, span } from "./format.js";
+import { badge, button, card, empty, facts, h, heading, href, input, inTenant, name, publisherOf, select, show, splitTenant } from "./dom.js";
+import { bytes, moment, mostPayload, payload, since, span } from "./format.js";
 import { list, search } from "./live.js";
-import { readingsPlots } from "./readings.js";
+import { readingsPlots, timeField } from "./readings.js";
 
 /** @param {Api.Stream} s */
 function remove(s) {
@@ -44,6 +44,17 @@ async function readLast(stream, filter, last, signal) {
   return all;
 }
 
+/** Shows all that is known of a message. @param {Api.StreamMessage} m */
+function open(m) {
+  show(`Message ${m.position}`, facts([
+    ["Topic", name(splitTenant(m.topic).own)], ["Publisher", (m.publisher || m.user) && publisherOf(m)],
+    ["Arrived", moment(m.time)], ["Created", m.created !== m.time && moment(m.created)], ["Expires", moment(m.expires_at)],
+    ["QoS", m.qos], ["Size", bytes(m.size) + (m.size > mostPayload ? `, of which the first ${bytes(mostPayload)} are shown` : "")],
+    ["Content type", m.content_type && name(m.content_type)], ["Response topic", m.response_topic && name(m.response_topic)],
+    ["User properties", m.user_properties?.map((p) => h("div", {}, name(p.name), ": ", name(p.value)))],
+  ]), m.size > 0 && h("pre", { tabindex: 0 }, payload(m, 4 * mostPayload)));
+}
+
 /** @type {import("./page.js").View} */
 export function history(parameters, signal) {
   const stream = parameters.get("stream") ?? "", tenant = parameters.get("tenant") ?? "";
@@ -55,18 +66,22 @@ export function history(parameters, signal) {
   const messages = list(signal, "No message matches.", async () => {
     const own = parameters.get("filter") ?? "", last = Number(parameters.get("last") || 100);
     const filter = tenant ? inTenant(tenant, own || "#") : own;
-    const items = await readLast(stream, filter, last, signal);
-    plots.show(items);
+    const items = await readLast(stream, filter, last, signal).catch((error) => {
+      plots.show([]);
+      throw error;
+    });
+    plots.show(items, parameters.get("time") ?? "");
     return { items: items.reverse() };
   }, [
     ["Position", (m) => String(m.position), "number"],
-    ["Time", (m) => moment(m.time), "tight"],
-    ["Topic", (m) => name(splitTenant(m.topic).own)],
+    ["Arrived", (m) => [moment(m.time), moment(m.created) !== moment(m.time) && h("small", {}, "created " + moment(m.created))], "tight"],
+    ["Topic", (m) => h("button", { type: "button", class: "link", onclick: () => open(m) }, name(splitTenant(m.topic).own))],
     ["Payload", (m) => payload(m, 200)],
-    ["Publisher", (m) => m.publisher && clientLink(m.publisher)],
+    ["Publisher", (m) => (m.publisher || m.user) && publisherOf(m)],
   ]);
   const fields = search(parameters, messages.restart,
     input("Topic or filter", { name: "filter", value: parameters.get("filter") ?? "", placeholder: "devices/7/temperature" }),
-    select("The last", "last", [["100", "100"], ["1000", "1,000"]], parameters.get("last") ?? "100"));
-  return [heading(title), fields, plots.element, card("", messages.element)];
+    select("The last", "last", [["100", "100"], ["1000", "1,000"]], parameters.get("last") ?? "100"),
+    timeField(parameters.get("time") ?? ""));
+  return [heading(title), fields, messages.note, plots.element, card("", messages.element)];
 }

@@ -39,6 +39,15 @@ function bridgeError(b) {
   return b.last_error ? [h("bdi", "text muted", b.last_error), h("small", {}, since(b.last_error_at) + " ago")] : "–";
 }
 
+/** The queues of a bridge, unless the other columns say it all. @param {Api.Bridge} b */
+function bridgeQueues({ queues = [] }) {
+  if (queues.length < 2 && !queues.some((q) => q.dropped || q.replaced)) return "–";
+  return queues.map((q) => h("div", {}, h("b", {}, q.name || "main"), " " + count(q.queued),
+    q.queued > 0 && h("small", {}, `${bytes(q.queued_bytes)}, the oldest ${span(q.oldest_age)}`),
+    q.dropped > 0 && h("small", "alarming", `${count(q.dropped)} dropped`),
+    q.replaced > 0 && h("small", {}, `${count(q.replaced)} replaced`)));
+}
+
 /** @type {import("./page.js").View} */
 export function bridges(_, signal) {
   return [heading("Bridges"), card("", list(signal, "No bridge is configured. Add one to the section bridges of the server's file, and send SIGHUP.", () => api("GET /bridges", {}, signal), [
@@ -47,6 +56,7 @@ export function bridges(_, signal) {
     ["State", bridgeState, "tight"],
     ["Backlog", (b) => [count(b.queued), b.queued > 0 && h("small", {}, bytes(b.queued_bytes))], "number"],
     ["Oldest", (b) => (b.queued > 0 || b.oldest_age > 0 ? span(b.oldest_age) : "–"), "number"],
+    ["Queues", bridgeQueues, "tight"],
     ["Out", (b) => count(b.delivered), "number"],
     ["Dead letters", (b) => (b.dead_letters ? h("a", { href: href("bridge-letters", { bridge: b.name }) }, count(b.dead_letters)) : 0), "number"],
     ["In", (b) => [count(b.published), b.failed > 0 && h("small", "alarming", `${count(b.failed)} refused`)], "number"],

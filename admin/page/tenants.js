@@ -37,7 +37,7 @@ function edit(t) {
       if (items[0]?.name === values.name.trim()) throw new Error("This tenant exists already. Its row has a button for its limits.");
     }
     await api("POST /tenant", { name: t?.name ?? values.name.trim(), ...Object.fromEntries(changed) });
-    return "The limits hold on all nodes.";
+    return "The limits apply on all nodes.";
   });
 }
 
@@ -104,6 +104,6 @@ export function tenants(parameters, signal) {
       ], "end"],
     ]);
   return [heading("Tenants", action("Add a tenant", () => edit(), "primary")), card("",
-    search(parameters, restart, input("Name begins with", { name: "prefix", type: "search", value: prefix(), "data-first": true })),
+    search(parameters, restart, input("Name starts with", { name: "prefix", type: "search", value: prefix(), "data-first": true })),
     element)];
 }

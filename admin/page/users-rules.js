@@ -50,13 +50,13 @@ function setGroup(g) {
   const affected = effect(g && { group: g });
   operate({
     title: g ? "Edit the user group" : "Add a user group", verb: g ? "Save" : "Add",
-    text: g ? ["The members of ", name(g.name), " get their new rights at once."] : "Its access rules and limits apply to the users that name it.",
-    fields: [!g && input("Name", { name: "name", required: true }), rulesField("Access rules", "rules", g?.rules), userLimitFields(g ?? {}), affected.element],
+    text: g ? ["The members of ", name(g.name), " get their new permissions at once."] : "Its ACL rules and limits apply to the users that name it.",
+    fields: [!g && input("Name", { name: "name", required: true }), rulesField("ACL rules", "rules", g?.rules), userLimitFields(g ?? {}), affected.element],
   }, async (values) => {
     const group = { name: g?.name ?? values.name.trim(), rules: lines(values.rules), ...userLimitChanges(values, g ?? {}) };
     if (g) await affected.check({ group });
     await api("POST /user-group", { ...group, version: g?.version });
-    return "The change holds on all nodes.";
+    return "The change applies on all nodes.";
   });
 }
 
@@ -75,10 +75,10 @@ const orders = [["deny-wins", "one that denies"], ["as-written", "the first one"
 function editPolicy(p) {
   const affected = effect({ policy: p });
   operate({
-    title: "Edit the policy", verb: "Save", text: "All connected clients get their new rights at once.",
+    title: "Edit the policy", verb: "Save", text: "All connected clients get their new permissions at once.",
     fields: [
-      rulesField("Access rules for all", "rules", p.rules), select("Of several rules, this decides", "order", orders, p.order),
-      checkbox("Clients without a user name may connect", "anonymous", p.anonymous), rulesField("Their access rules", "own", p.anonymous_rules),
+      rulesField("ACL rules for all", "rules", p.rules), select("Of several rules, this decides", "order", orders, p.order),
+      checkbox("Clients without a user name may connect", "anonymous", p.anonymous), rulesField("Their ACL rules", "own", p.anonymous_rules),
       affected.element,
     ],
   }, async ({ rules, order, anonymous, own }) => {
@@ -87,14 +87,14 @@ function editPolicy(p) {
     };
     await affected.check({ policy });
     await api("POST /user-policy", policy);
-    return "The change holds on all nodes.";
+    return "The change applies on all nodes.";
   });
 }
 
 /** @param {AbortSignal} signal */
 export function groupsAndPolicy(signal) {
   const groups = list(signal, "There is no user group.", (cursor) => api("GET /user-groups", { cursor, limit: 50 }, signal), [
-    ["User group", (g) => h("a", { href: href("users", { group: g.name }) }, name(g.name))], ["Access rules", (g) => ruleList(g.rules, 10)],
+    ["User group", (g) => h("a", { href: href("users", { group: g.name }) }, name(g.name))], ["ACL rules", (g) => ruleList(g.rules, 10)],
     ["Limits of each member", userLimits],
     ["Action", (g) => [action("Edit", () => setGroup(g)), " ", action("Delete", () => removeGroup(g), "danger")], "end"],
   ]);
@@ -103,9 +103,9 @@ export function groupsAndPolicy(signal) {
     try {
       const p = await api("GET /user-policy", {}, signal);
       update(policy, card(["Policy", action("Edit the policy", () => editPolicy(p))], facts([
-        ["Access rules for all", ruleList(p.rules, 1000)], ["Of several rules", `${orders.find(([key]) => key === p.order)?.[1]} decides`],
+        ["ACL rules for all", ruleList(p.rules, 1000)], ["Of several rules", `${orders.find(([key]) => key === p.order)?.[1]} decides`],
         ["Without a user name", p.anonymous ? "clients may connect" : "clients are refused"],
-        ["Their access rules", p.anonymous && ruleList(p.anonymous_rules, 1000)],
+        ["Their ACL rules", p.anonymous && ruleList(p.anonymous_rules, 1000)],
       ])));
     } catch (error) {
       update(policy, card("Policy", failure(error)));

@@ -36,7 +36,7 @@ const valuesOf = (u) => ({
 function userFields(u) {
   const was = valuesOf(u);
   return [
-    rulesField("Access rules", "rules", u.rules), input("User groups, with commas", { name: "groups", value: was.groups }),
+    rulesField("ACL rules", "rules", u.rules), input("User groups, with commas", { name: "groups", value: was.groups }),
     textarea("Attributes, one name=value on each line", "attributes", was.attributes, 2, ""),
     h("div", "pairs", input("Tenant", { name: "tenant", value: was.tenant }), input("Mount point", { name: "mount", value: was.mount })),
     checkbox("Superuser: may do everything", "superuser", u.superuser), userLimitFields(u),
@@ -67,7 +67,7 @@ function changes(now, u) {
 
 function addUser() {
   operate({
-    title: "Add a user", verb: "Add", text: "It can connect to all nodes at once, and may do what its access rules allow.",
+    title: "Add a user", verb: "Add", text: "It can connect to all nodes at once, and may do what its ACL rules allow.",
     fields: [input("Name", { name: "name", required: true }), passwordField(), ...userFields({})],
   }, async (values) => {
     const added = await api("POST /users", { name: values.name.trim(), password: values.password, ...changes(values, {}) });
@@ -81,7 +81,7 @@ function edit(u) {
   const affected = effect({ user: { name: u.name } });
   operate({
     title: "Edit the user", verb: "Save", fields: [...userFields(u), affected.element],
-    text: ["Connected clients of ", name(u.name), " get their new rights at once."],
+    text: ["Connected clients of ", name(u.name), " get their new permissions at once."],
   }, async (values) => {
     await affected.check({ user: { name: u.name, ...changes(values, u) } });
     const changed = await api("POST /user", { name: u.name, version: u.version, ...changes(values, u) });
@@ -143,7 +143,7 @@ export function users(parameters, signal) {
     (cursor) => api("GET /users", { search: get("search"), group: get("group"), tenant: get("tenant").trim(), cursor, limit: 50 }, signal), [
       ["User", (u) => h("a", { href: href("user", { name: u.name }) }, name(u.name), u.tenant && h("small", { title: u.tenant_note }, "tenant ", name(u.tenant)))],
       ["State", state, "tight"],
-      ["User groups", groupLinks], ["Own access rules", (u) => ruleList(u.rules, 3)],
+      ["User groups", groupLinks], ["Own ACL rules", (u) => ruleList(u.rules, 3)],
       ["Action", (u) => action("Edit", () => edit(u)), "end"],
     ]);
   return [
@@ -175,7 +175,7 @@ export function user(parameters, signal) {
         ["State", state(u)], ["User groups", groupLinks(u)], ["Tenant", u.tenant && [name(u.tenant), h("div", {}, tenantNote(u))]],
         ["Mount point", u.mount_point && name(u.mount_point)], ["Own limits", userLimits(u)],
         ["Attributes", u.attributes && Object.entries(u.attributes).map(([key, value]) => h("div", {}, name(key), " = ", name(value)))],
-        ["Own access rules", ruleList(u.rules, 1000)], ["Clients", h("a", { href: href("clients", { user: u.name }) }, "Show them")],
+        ["Own ACL rules", ruleList(u.rules, 1000)], ["Clients", h("a", { href: href("clients", { user: u.name }) }, "Show them")],
       ]));
     } catch (error) {
       update(top, heading(name(wanted)));
@@ -191,7 +191,7 @@ export function user(parameters, signal) {
       h("div", {}, h("b", {}, a.allowed ? "Allowed" : "Not allowed"), h("p", {}, name(a.topic)), h("p", {}, capital(a.reason)))));
   }, select("Action", "action", [["publish", "publish"], ["subscribe", "subscribe"]]),
   input("Topic", { name: "topic", required: true, placeholder: "plant/7/temp" }), selectQoS(null),
-  input("ClientID, for access rules with %c", { name: "client" }), checkbox("Retain", "retain"), submit("Check"));
+  input("ClientID, for ACL rules with %c", { name: "client" }), checkbox("Retain", "retain"), submit("Check"));
   question.addEventListener("input", () => update(answer));
   return [top, h("div", "halves top", card("User", about), card("May it do this?", question, answer))];
 }

@@ -37,7 +37,7 @@ declare namespace Api {
     "GET /retained/levels": { in: LevelQuery; out: LevelPage };
     "GET /retained/count": { in: FilterRef; out: Count };
     "DELETE /retained": { in: FilterRef; out: Count };
-    "POST /publish": { in: PublishRequest; out: Record<string, never> };
+    "POST /publish": { in: PublishRequest; out: Published };
     "GET /explain": { in: ExplainRequest; out: Explanation };
     "GET /trace": { in: TraceRequest; out: EventLine };
     "GET /watch": { in: WatchRequest; out: MessageLine };
@@ -142,6 +142,7 @@ declare namespace Api {
   interface BanEffect {
     clients: number;
     connected: number;
+    existing?: Ban;
     partial?: boolean;
     summary: string;
   }
@@ -164,6 +165,7 @@ declare namespace Api {
     address?: string;
     client_id?: string;
     reason?: string;
+    replace?: boolean;
     seconds?: number;
     user?: string;
   }
@@ -182,6 +184,7 @@ declare namespace Api {
     published: number;
     queued: number;
     queued_bytes: number;
+    queues?: BridgeQueue[];
     restarts: number;
     set_aside: number;
     since?: string;
@@ -191,6 +194,14 @@ declare namespace Api {
     items: Bridge[];
     next?: string;
     unanswered?: Unanswered[];
+  }
+  interface BridgeQueue {
+    dropped: number;
+    name: string;
+    oldest_age: number;
+    queued: number;
+    queued_bytes: number;
+    replaced: number;
   }
   interface Caller {
     name: string;
@@ -219,6 +230,7 @@ declare namespace Api {
   }
   interface Client {
     address: string;
+    ban?: Ban;
     bytes_received: number;
     bytes_sent: number;
     clean_start: boolean;
@@ -246,6 +258,7 @@ declare namespace Api {
   }
   interface ClientDetail {
     address: string;
+    ban?: Ban;
     bytes_received: number;
     bytes_sent: number;
     clean_start: boolean;
@@ -385,6 +398,7 @@ declare namespace Api {
     set_aside_at: string;
     size: number;
     topic: string;
+    user?: string;
     user_properties?: UserProperty[];
   }
   interface DeadLetterCounts {
@@ -439,6 +453,7 @@ declare namespace Api {
     retain: boolean;
     size: number;
     topic: string;
+    user?: string;
   }
   interface DelayedMessagePage {
     items: DelayedMessage[];
@@ -512,6 +527,7 @@ declare namespace Api {
     client?: Client;
     drops: Drop[];
     findings: Finding[];
+    lost?: string;
     matching: Subscription[];
     nearest?: string;
     qos: number;
@@ -647,6 +663,7 @@ declare namespace Api {
     retain: boolean;
     size: number;
     topic: string;
+    user?: string;
     user_properties?: UserProperty[];
   }
   interface MessageLine {
@@ -707,6 +724,9 @@ declare namespace Api {
     topic: string;
     user_properties?: UserProperty[];
   }
+  interface Published {
+    deleted_retained?: boolean;
+  }
   interface QueueQuery {
     client_id: string;
     cursor?: string;
@@ -730,6 +750,7 @@ declare namespace Api {
     retain: boolean;
     size: number;
     topic: string;
+    user?: string;
     user_properties?: UserProperty[];
   }
   interface QueuedMessagePage {
@@ -868,6 +889,7 @@ declare namespace Api {
     retain?: boolean;
     rule: Rule;
     topic: string;
+    user?: string;
     user_properties?: UserProperty[];
   }
   interface RuleWatchRequest {
@@ -922,6 +944,7 @@ declare namespace Api {
     age_is_minimum?: boolean;
     content_type?: string;
     correlation_data?: string;
+    created: string;
     expires_at?: string;
     payload?: string;
     payload_base64?: string;
@@ -933,6 +956,7 @@ declare namespace Api {
     size: number;
     time: string;
     topic: string;
+    user?: string;
     user_properties?: UserProperty[];
   }
   interface StreamMessagePage {

@@ -1,4 +1,10 @@
-// Package acl decides by rules what a client may publish and subscribe to.
+// Package acl evaluates access control lists (ACLs): rules that decide what a
+// client may publish and subscribe to.
+//
+//	list, err := acl.Compile(acl.DenyWins, []acl.Rule{{Effect: acl.Allow, Filter: "home/%u/#"}})
+//	…
+//	access := list.For(acl.Client{UserName: "ann"})
+//	allowed := access.Decide(request) == acl.Allowed // request is a *shoal.AccessRequest
 //
 // A [Rule] allows or denies publishing, subscribing or both for the topics that match a filter.
 // It can be restricted to some QoS, and to messages with or without RETAIN. [Compile] checks a
@@ -19,9 +25,10 @@
 // # Shared groups
 //
 // A rule with the filter "$share/workers/jobs/#" names the shared group "workers". It applies only
-// to subscriptions in that group, and to these like a rule for "jobs/#". Once a rule names a group,
-// the group is closed: a client may join it only if a rule that names it allows the subscription.
-// Other rules can still deny it. The name of the group has no wildcards and no placeholders.
+// to subscriptions in that group, for which it works like a rule for "jobs/#". Once a rule names a
+// group, the group is closed: a client may join it only if a rule that names it allows the
+// subscription. Other rules can still deny it. The name of the group has no wildcards and no
+// placeholders.
 //
 // A rule that denies "$share/workers", without a filter, only closes the group. Unlike one that
 // denies "$share/workers/#", it does not win over a rule that allows joining.
@@ -31,7 +38,7 @@
 //
 // A rule of a user closes the group in the user's own tenant. Common rules, those of a user group
 // and an acl_file close it in all tenants. With several sources of users, it is closed for the
-// clients of all of them, and a client needs its rule in its own source. That holds also with
+// clients of all of them, and a client needs its rule in its own source. That also holds with
 // filtering on delivery, and an Authorizer of your own cannot open the group.
 //
 // # Mistyped filters
@@ -58,10 +65,10 @@
 // In a filter, %u is replaced by the name of the principal, %c by the ClientID, and %{name} by
 // an attribute of the client, such as a claim of its token. %% is a percent sign.
 //
-// A value is never inserted if it could change the meaning of the filter: if it is empty,
-// contains '/', '+' or '#', or would make the filter begin with '$'. A rule that allows then
-// allows nothing. A rule that denies then denies everything that it could deny with any value:
-// "a/%c/b" denies "a/#".
+// A value is never inserted if it could change the meaning of the filter: if it is empty, contains
+// '/', '+' or '#', or would make the filter start with '$'. A rule that allows then allows nothing.
+// A rule that denies then denies everything that it could deny with any value: "a/%c/b" denies
+// "a/#".
 //
 // Clients choose their own ClientID unless the authenticator checks it. Rules with %c therefore
 // separate the topics of clients, but do not protect users from each other.

@@ -1,12 +1,13 @@
 package acl
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
-	"github.com/shoalmq/shoal/internal/broker/sharerules"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -122,10 +123,7 @@ type compiled struct {
 }
 
 func (r Rule) compile() (compiled, error) {
-	c := compiled{effect: r.Effect, actions: r.Actions, retain: r.Retain}
-	if c.actions == 0 {
-		c.actions = Both
-	}
+	c := compiled{effect: r.Effect, actions: cmp.Or(r.Actions, Both), retain: r.Retain}
 	switch {
 	case r.Effect > Allow:
 		return c, fmt.Errorf("unknown effect %d", r.Effect)
@@ -143,7 +141,7 @@ func (r Rule) compile() (compiled, error) {
 	if len(r.QoS) == 0 {
 		c.qos = [3]bool{true, true, true}
 	}
-	if strings.HasPrefix(r.Filter, sharerules.Prefix) {
+	if strings.HasPrefix(r.Filter, access.GroupPrefix) {
 		return c.withGroup(r.Filter)
 	}
 	var err error
@@ -153,7 +151,7 @@ func (r Rule) compile() (compiled, error) {
 
 // withGroup completes a rule whose filter names a shared group.
 func (c compiled) withGroup(filter string) (_ compiled, err error) {
-	written, rest, hasFilter := strings.Cut(strings.TrimPrefix(filter, sharerules.Prefix), "/")
+	written, rest, hasFilter := strings.Cut(strings.TrimPrefix(filter, access.GroupPrefix), "/")
 	hasPlaceholder := strings.Contains(strings.ReplaceAll(written, "%%", ""), "%")
 	switch {
 	case hasPlaceholder || topics.ValidateName(written) != nil:
@@ -166,7 +164,7 @@ func (c compiled) withGroup(filter string) (_ compiled, err error) {
 		return c, errors.New("a filter must follow the name of the shared group, as in " +
 			"$share/workers/jobs/#")
 	}
-	c.group, _ = sharerules.Split(filter)
+	c.group, _ = access.SplitGroup(filter)
 	c.onlyNames = !hasFilter
 	if hasFilter {
 		c.template, err = parseTemplate(rest)
@@ -175,8 +173,8 @@ func (c compiled) withGroup(filter string) (_ compiled, err error) {
 }
 
 func checkFilter(filter string) error {
-	if strings.HasPrefix(filter, sharerules.Prefix) {
-		return errors.New("$share/ may stand only once, at the beginning")
+	if strings.HasPrefix(filter, access.GroupPrefix) {
+		return errors.New("$share/ may stand only once, at the start")
 	}
 	return topics.ValidateFilter(filter)
 }

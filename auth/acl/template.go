@@ -90,7 +90,7 @@ func (c Client) value(name string) string {
 }
 
 // harmless reports whether a value can be inserted into a filter: it must be a part of one level,
-// without wildcards. first says that the filter begins with the value.
+// without wildcards. first says that the filter starts with the value.
 func harmless(value string, first bool) bool {
 	return value != "" && !strings.ContainsAny(value, "/+#\x00") && utf8.ValidString(value) &&
 		(!first || value[0] != '$')

@@ -339,7 +339,8 @@ func (s *Suite) closing(t *testing.T) {
 	RequireCode(t, packets.ServerUnavailable, err)
 }
 
-// down holds that nobody is let in, and nobody waits for long, while the source is away.
+// down holds that nobody is let in, and nobody waits for long, while the source is
+// unavailable.
 func (s *Suite) down(t *testing.T) {
 	if s.Down == nil {
 		t.Skip("this source cannot be down")

@@ -1,6 +1,7 @@
 package builtin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,17 +14,16 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/password"
 	"github.com/shoalmq/shoal/auth/source"
-	"github.com/shoalmq/shoal/internal/broker/recheck"
-	"github.com/shoalmq/shoal/internal/broker/sharerules"
+	"github.com/shoalmq/shoal/internal/broker/access"
 )
 
 const tableName = "shoal.users"
 
 // Config is the configuration of [Users]. The zero value is valid.
 type Config struct {
-	// FirstUsers are the paths of files in a format of [Users.Import]. They are imported once in
-	// the life of the broker's data, so a user that is deleted later does not come back. Users
-	// that exist already stay as they are.
+	// FirstUsers are the paths of files in a format of [Users.Import]. They are imported only once
+	// in the lifetime of the broker's data, so a user that is deleted later does not come back.
+	// Users that exist already stay as they are.
 	FirstUsers []string
 	// FilterOnDelivery accepts subscriptions that the rules do not allow completely, and delivers
 	// only the messages that they allow; see source.Config.
@@ -48,7 +48,7 @@ type Users struct {
 	shares shareIndex
 	lists  listCache
 	// firstGroups has the shared groups that the files of the first users name.
-	firstGroups sharerules.Set
+	firstGroups access.GroupSet
 	// ready is closed when changes are watched, and the first users have been tried.
 	ready chan struct{}
 
@@ -62,9 +62,7 @@ type Users struct {
 
 // New creates [Users]. It reads and checks the files of the first users.
 func New(cfg Config) (*Users, error) {
-	if cfg.Logger == nil {
-		cfg.Logger = slog.New(slog.DiscardHandler)
-	}
+	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	first, firstGroups, err := readFirst(cfg.FirstUsers, cfg.Logger)
 	if err != nil {
 		return nil, err
@@ -85,7 +83,7 @@ func New(cfg Config) (*Users, error) {
 	return u, nil
 }
 
-// Attach names the broker that stores the users, and whose clients follow their changes. Call it
+// Attach sets the broker that stores the users, and whose clients follow their changes. Call it
 // before the broker is started; until then all clients are refused. Further calls have no effect.
 func (u *Users) Attach(b *shoal.Broker) {
 	t := b.Table(tableName)
@@ -121,7 +119,7 @@ func (u *Users) reportChange(keys []string, groupsChanged bool) {
 		u.inUse.clear()
 		u.Invalidate("") // nothing is cached by name, so the name does not matter
 	case len(names) > 0:
-		recheck.LinksOf(u.Authenticator)[0].UsersChanged(names)
+		access.LinksOf(u.Authenticator)[0].UsersChanged(names)
 	}
 }
 
@@ -151,7 +149,7 @@ func By(ctx context.Context, name string) context.Context {
 func (u *Users) logChange(ctx context.Context, change string, attrs ...any) {
 	by, ok := ctx.Value(byKey{}).(string)
 	if !ok {
-		by = "the program"
+		by = "the application"
 	}
 	u.cfg.Logger.With("change", change, "by", by).InfoContext(ctx, "users changed", attrs...)
 }

@@ -29,7 +29,7 @@ func fromText(cell string) string {
 }
 
 // csvLine returns a row of a CSV file. Unlike package csv it also quotes cells with semicolons,
-// where a spreadsheet in many countries would otherwise begin a new cell, perhaps with a formula.
+// where a spreadsheet in many countries would otherwise start a new cell, perhaps with a formula.
 func csvLine(cells ...string) (line []byte) {
 	for i, cell := range cells {
 		if i > 0 {

@@ -135,7 +135,7 @@ func TestChangeOfAUserReachesAClientWithAnotherName(t *testing.T) {
 	})
 }
 
-// deputies gives each client the rights of the user boss.
+// deputies gives each client the permissions of the user boss.
 type deputies struct{ *builtin.Users }
 
 func (d deputies) Authorize(ctx context.Context, r *shoal.AccessRequest) error {
@@ -155,7 +155,8 @@ func TestChangeOfAUserReachesAClientThatBorrowsItsRights(t *testing.T) {
 	})
 }
 
-// finders gives each client the rights of the Principal that it finds for the user boss.
+// finders gives each client the permissions of the Principal that it finds for the user
+// boss.
 type finders struct{ *builtin.Users }
 
 func (f finders) Authorize(ctx context.Context, r *shoal.AccessRequest) (err error) {

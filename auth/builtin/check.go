@@ -31,7 +31,7 @@ func checkText(what, text string, most int) error {
 	case !utf8.ValidString(text):
 		return fmt.Errorf("%s is not in UTF-8", what)
 	case strings.TrimSpace(text) != text:
-		return fmt.Errorf("%s begins or ends with a space", what)
+		return fmt.Errorf("%s starts or ends with a space", what)
 	}
 	for _, c := range text {
 		if unicode.IsControl(c) || c == '\u200b' || c == '\ufeff' {

@@ -7,26 +7,28 @@
 //	err = b.Start(ctx)
 //	_, password, err := users.Create(ctx, builtin.User{Name: "sensor-17", Rules: rules}, "")
 //
-// Without users, nobody can connect. Users can have all that they have in package auth/file. The
+// Without users, nobody can connect. Users have the same settings as in package auth/file. The
 // rules of a user are its own, followed by those of its groups in their order, and those of the
-// [Policy]; package auth/acl says how they decide. What no rule allows is refused.
+// [Policy]; package auth/acl says how they decide. Anything that no rule allows is refused.
 //
 // # Changes
 //
-// When a call that changes something returns, the change holds on all nodes. Connected clients have
-// their new rights, also for existing subscriptions. Those whose user was deleted, disabled, or
-// given another password, tenant or mount point get no further message, and are disconnected with
-// Not authorized (0x87). So are those that are no longer in the networks of their user. Clients
-// whose [Limits] have changed are disconnected with Administrative action (0x98), and get the new
-// ones when they connect again. To allow more connections disconnects nobody.
+// When a call that changes something returns, the change is in effect on all nodes. Connected
+// clients have their new permissions, also for existing subscriptions. Those whose user was
+// deleted, disabled, or given another password, tenant or mount point get no further message, and
+// are disconnected with Not authorized (0x87). So are those that are no longer in the networks of
+// their user. Clients whose [Limits] have changed are disconnected with Administrative action
+// (0x98), and get the new ones when they connect again. Raising the connection limit disconnects
+// nobody.
 //
 // A node checks its connections again only if one of its clients has used what has changed, so new
 // users cost the connected clients nothing. [Users.Preview] says beforehand how many clients a
 // change affects.
 //
 // Users, groups and the policy have a version. A change names the version that it is based on, and
-// fails with [shoal.ErrConflict] if somebody else was faster. Other errors match [io/fs.ErrExist],
-// [io/fs.ErrNotExist] or [io/fs.ErrInvalid]. Each change is logged with the name from [By].
+// fails with [shoal.ErrConflict] if somebody else has changed the record since. Other errors match
+// [io/fs.ErrExist], [io/fs.ErrNotExist] or [io/fs.ErrInvalid]. Each change is logged with the name
+// from [By].
 //
 // # Passwords
 //
@@ -42,7 +44,7 @@
 // # Sizes
 //
 // A user may have 1,000 networks and 10,000 rules of its own, and 1 MiB in all. All users are in
-// the memory of each node, and count for [shoal.WithTableLimit].
+// the memory of each node, and count towards [shoal.WithTableLimit].
 //
 // "shoalctl users import --help" describes the files of [Users.Import], and the memory that it
 // needs.

@@ -10,9 +10,9 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/internal/userlimits"
-	"github.com/shoalmq/shoal/internal/broker/sharerules"
-	"github.com/shoalmq/shoal/internal/broker/streamname"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
+	"github.com/shoalmq/shoal/internal/state/naming"
 	"github.com/shoalmq/shoal/topics"
 )
 
@@ -37,7 +37,7 @@ func (u *Users) Explain(ctx context.Context, name string, r shoal.AccessRequest)
 	if err := splitTopic(&r); err != nil {
 		return Verdict{}, invalidf("%v", err)
 	}
-	if f, ok := streamname.Parse(r.Topic); ok && r.Action == shoal.ActionSubscribe {
+	if f, ok := naming.ParseStreamFilter(r.Topic); ok && r.Action == shoal.ActionSubscribe {
 		r.Topic = f.Right(f.Topics)
 	}
 	rights, err := rightsOf(ctx, readerOf(t), name)
@@ -113,14 +113,14 @@ func splitTopic(r *shoal.AccessRequest) error {
 }
 
 // isKeptOut reports whether a request is for a closed shared group that the user may not join.
-func (r *rights) isKeptOut(group sharerules.State, c acl.Client, request *shoal.AccessRequest,
+func (r *rights) isKeptOut(group access.GroupState, c acl.Client, request *shoal.AccessRequest,
 ) bool {
-	return group == sharerules.Closed && r.compile().For(c).Joins(request) != acl.Allowed
+	return group == access.GroupClosed && r.compile().For(c).Joins(request) != acl.Allowed
 }
 
 // groupOf returns the shared group that the user asks to join.
-func (r *rights) groupOf(request *shoal.AccessRequest) sharerules.Group {
-	return sharerules.Group{Tenant: r.user.tenant, ShareName: request.Group}
+func (r *rights) groupOf(request *shoal.AccessRequest) access.Group {
+	return access.Group{Tenant: r.user.tenant, ShareName: request.Group}
 }
 
 // explain decides as for a client, and then finds the rule that alone would decide the same.

@@ -10,7 +10,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/internal/userlimits"
-	"github.com/shoalmq/shoal/internal/broker/sharerules"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/topics"
 )
 
@@ -112,9 +112,9 @@ func (e *exporter) mosquittoLines(r *rights, c acl.Client) {
 			if i == len(r.lists)-1 && isPattern(rule) && (rule.Effect == acl.Allow || !allows) {
 				continue
 			}
-			group, filter := sharerules.Split(rule.Filter)
+			group, filter := access.SplitGroup(rule.Filter)
 			if filter == "" {
-				e.mosquittoLine("topic", rule, sharerules.Prefix+group)
+				e.mosquittoLine("topic", rule, access.GroupPrefix+group)
 				continue
 			}
 			filled := apply(acl.Rule{Effect: rule.Effect, Filter: filter}, c).
@@ -137,7 +137,7 @@ func (e *exporter) mosquittoLine(word string, r acl.Rule, filter string) {
 	writable := strings.TrimSpace(filter) == filter &&
 		!strings.ContainsFunc(filter, unicode.IsControl)
 	exact := writable && len(r.QoS)%3 == 0 && r.Retain == acl.AnyRetain
-	if strings.HasPrefix(filter, sharerules.Prefix) {
+	if strings.HasPrefix(filter, access.GroupPrefix) {
 		e.printf("# the next line names a shared group, so mosquitto ignores it\n")
 	}
 	if r.Effect == acl.Allow {

@@ -11,12 +11,12 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/base/textfile"
-	"github.com/shoalmq/shoal/internal/broker/sharerules"
+	"github.com/shoalmq/shoal/internal/broker/access"
 )
 
 // readFirst reads the files of the first users, and checks them as if there were no users yet.
 // named has the shared groups that their rules name.
-func readFirst(paths []string, log *slog.Logger) (files []File, named sharerules.Set, err error) {
+func readFirst(paths []string, log *slog.Logger) (files []File, named access.GroupSet, err error) {
 	for _, path := range paths {
 		data, err := textfile.ReadBytes(path)
 		if err != nil {
@@ -33,9 +33,9 @@ func readFirst(paths []string, log *slog.Logger) (files []File, named sharerules
 		return nil, nil, err
 	}
 	for _, warning := range p.warnings {
-		log.Warn("the first users may not get the rights that their file means", "note", warning)
+		log.Warn("the first users may not get the permissions that their file means", "note", warning)
 	}
-	named = make(sharerules.Set)
+	named = make(access.GroupSet)
 	for _, w := range p.writes {
 		maps.Copy(named, w.record.sharedGroups())
 	}

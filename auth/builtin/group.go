@@ -59,8 +59,8 @@ func (u *Users) SetGroup(ctx context.Context, g Group) (Group, error) {
 	return r.group(), nil
 }
 
-// DeleteGroup deletes a group that has no members. A user who joins it at the same moment may do
-// nothing until that is undone, or the group exists again.
+// DeleteGroup deletes a group that has no members. A user who joins it at the same moment has no
+// permissions until that is undone, or the group exists again.
 func (u *Users) DeleteGroup(ctx context.Context, name string, version uint64) error {
 	t, err := u.open(ctx)
 	if err != nil {

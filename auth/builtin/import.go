@@ -28,7 +28,7 @@ const (
 	JSON Format = "json"
 )
 
-// MaxFileSize is the most bytes that a [File] may have.
+// MaxFileSize is the maximum size of a [File] in bytes.
 const MaxFileSize = 64 << 20
 
 // File is a file to import.
@@ -54,11 +54,11 @@ type ImportOptions struct {
 	Existing Existing // default RefuseExisting
 	// DryRun only checks the files, and counts what would change.
 	DryRun bool
-	// IgnoreUnknownColumns skips the columns of a CSV file that mean nothing here. By default they
-	// are mistakes, because one may be a misspelled "disabled".
+	// IgnoreUnknownColumns skips the columns of a CSV file that the import does not know. By
+	// default they are errors, because one may be a misspelled "disabled".
 	IgnoreUnknownColumns bool
 	// Passwords gets a CSV file with a generated password for each new user that has none. They are
-	// written before the users are stored. If Passwords is nil, such a user is a mistake.
+	// written before the users are stored. If Passwords is nil, such a user is an error.
 	Passwords io.Writer
 	// RandomPasswords says that the passwords in a CSV file were generated, so that they need no
 	// slow hash. Each must have at least 16 characters.
@@ -68,7 +68,7 @@ type ImportOptions struct {
 	PBKDF2     string
 	Iterations int
 	// Progress is called on the caller's goroutine when the files have been checked, and then
-	// again and again with how many of the records to store are done. It may be nil.
+	// repeatedly with the number of records that have been stored. It may be nil.
 	Progress func(done, total int)
 }
 
@@ -80,7 +80,7 @@ type ImportResult struct {
 	Notes []string
 }
 
-// ImportError lists the mistakes for which nothing was imported. It matches [fs.ErrInvalid].
+// ImportError lists the errors that prevented an import. It matches [fs.ErrInvalid].
 type ImportError struct {
 	Problems []string // the first 100, each with its file and line
 	More     int      // how many others there are
@@ -99,8 +99,8 @@ func (e *ImportError) Error() string {
 func (e *ImportError) Unwrap() error { return fs.ErrInvalid }
 
 // Import adds the users, groups and policy in files, and deletes nothing. It checks all files
-// first; if they have mistakes, it changes nothing and returns an [*ImportError]. If
-// [shoal.WithMemoryLimit] has no room for the files, the error is a [*shoal.Error] with Quota
+// first; if they contain errors, it changes nothing and returns an [*ImportError]. If
+// [shoal.WithMemoryLimit] leaves no space for the files, the error is a [*shoal.Error] with Quota
 // exceeded.
 //
 // Up to 10,000 records and 3 MiB are stored at once. If a later part fails, the result counts what

@@ -234,7 +234,7 @@ func (p *plan) readHeadings(line int, cells []string) *header {
 var rounded = regexp.MustCompile(`^\d[.,]\d+E\+\d\d$`)
 
 // errorCell matches what a spreadsheet shows for a formula that fails, in many languages. It takes
-// a text for a formula if that begins with =, + or -.
+// a text for a formula if that starts with =, + or -.
 var errorCell = regexp.MustCompile(
 	`^(#[¿¡]?\p{Lu}[\p{Lu}/0. ]{1,15}[?!]|#(N/[ABD]|NV|Н/Д|GETTING_DATA)|#{3,}|(Err|Fehler):5\d\d)$`)
 
@@ -259,7 +259,7 @@ func (p *plan) readRow(line int, h *header, cells []string) error {
 		case h.columns[i] != passwordColumn:
 			row[h.columns[i]] = strings.Clone(fromText(trimmed)) // a cell keeps its row in memory
 		case trimmed != cell:
-			return errors.New("the password begins or ends with a space; remove that")
+			return errors.New("the password starts or ends with a space; remove that")
 		default:
 			row[passwordColumn] = strings.Clone(trimmed)
 		}
@@ -426,7 +426,7 @@ func (p *plan) hashOf(hash, salt string) (string, error) {
 			"from PBKDF2, import them again with that option", digests[len(sum)]))
 	default:
 		return "", errors.New("the hash is neither a hexadecimal MD5, SHA-1, SHA-256 or SHA-512, nor " +
-			"does it begin with $; if it is the password itself, name its column password")
+			"does it start with $; if it is the password itself, name its column password")
 	}
 	_, err := password.Parse(hash)
 	return hash, err

@@ -10,7 +10,7 @@ import (
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/internal/userlimits"
 	"github.com/shoalmq/shoal/auth/password"
-	"github.com/shoalmq/shoal/internal/broker/sharerules"
+	"github.com/shoalmq/shoal/internal/broker/access"
 )
 
 // This file imports the file of mosquitto's plugin for dynamic security. There, the first ACL that
@@ -379,7 +379,7 @@ func (d *dynsecImport) readable(all roleRules) (rules []acl.Rule) {
 		for at := range index.For(searchable(received.Filter)) {
 			r := all.subscribe[at]
 			whole := r.Filter
-			_, r.Filter = sharerules.Split(whole)
+			_, r.Filter = access.SplitGroup(whole)
 			share := strings.TrimSuffix(whole, r.Filter)
 			if both := intersection(r, received.Filter); both != "" {
 				r.Filter = share + both

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/auth/acl"
-	"github.com/shoalmq/shoal/internal/broker/sharerules"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/testkit/growth"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -56,7 +56,7 @@ func TestSearchOfImportedRulesMissesNone(t *testing.T) {
 			}
 			for i, rule := range rules {
 				overlaps := topics.Overlap(anyValue(rule.Filter), anyValue(asked))
-				_, rule.Filter = sharerules.Split(rule.Filter)
+				_, rule.Filter = access.SplitGroup(rule.Filter)
 				if !found[i] && (overlaps || intersection(rule, asked) != "") {
 					t.Fatalf("%q is not found for %q", rules[i].Filter, asked)
 				}

@@ -19,7 +19,7 @@ import (
 const emqxDefault = "what no rule allows is refused here, while EMQX may allow it by default or " +
 	"by its acl.conf"
 
-// readEMQXList reads a list of EMQX 5, which is valid JSON and begins in the given line. Each entry
+// readEMQXList reads a list of EMQX 5, which is valid JSON and starts in the given line. Each entry
 // is a user with the columns of a CSV file, or has the rules of a user.
 func (p *plan) readEMQXList(data []byte, line int) {
 	d := json.NewDecoder(bytes.NewReader(data))

@@ -79,7 +79,7 @@ func (p *plan) readFile() {
 	}
 }
 
-// maxRows leaves room for titles and headings. plan.add counts the users themselves.
+// maxRows leaves space for titles and headings. plan.add counts the users themselves.
 const maxRows = maxImported + 1000
 
 // rowsIn counts the rows that are neither empty nor comments, without building them.

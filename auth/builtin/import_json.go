@@ -11,7 +11,7 @@ import (
 
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/internal/base/filterlist"
-	"github.com/shoalmq/shoal/internal/broker/sharerules"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/topics"
 )
 
@@ -99,7 +99,7 @@ func (p *plan) mayCompare(n, m int) bool {
 func (p *plan) firstMatch(rules []acl.Rule) (kept []acl.Rule) {
 	index := indexOf(rules)
 	for i, r := range rules {
-		if r.Effect == acl.Allow || strings.HasPrefix(r.Filter, sharerules.Prefix) {
+		if r.Effect == acl.Allow || strings.HasPrefix(r.Filter, access.GroupPrefix) {
 			kept = append(kept, r)
 			continue
 		}
@@ -145,13 +145,13 @@ func (p *plan) withoutFinalDenial(rules []acl.Rule) []acl.Rule {
 // indexOf returns the index of rules that have not been checked yet.
 func indexOf(rules []acl.Rule) filterlist.Index {
 	return filterlist.New(len(rules), func(i int) string {
-		_, filter := sharerules.Split(rules[i].Filter)
+		_, filter := access.SplitGroup(rules[i].Filter)
 		return searchable(filter)
 	})
 }
 
 // searchable is anyValue for a filterlist.Index. It returns "", which stands for all topics, for an
-// invalid filter, and for one that begins with "$": a placeholder may match that, but "+" does not.
+// invalid filter, and for one that starts with "$": a placeholder may match that, but "+" does not.
 func searchable(filter string) string {
 	widest := anyValue(filter)
 	if strings.HasPrefix(filter, "$") || topics.ValidateFilter(widest) != nil {
@@ -163,7 +163,7 @@ func searchable(filter string) string {
 // anyValue returns a filter with + for each level that has a placeholder, and without a shared
 // group.
 func anyValue(filter string) string {
-	_, filter = sharerules.Split(filter)
+	_, filter = access.SplitGroup(filter)
 	if !strings.Contains(filter, "%") {
 		return filter
 	}
@@ -177,7 +177,7 @@ func anyValue(filter string) string {
 }
 
 // addForeignPolicy adds the rules of another broker for all clients and for anonymous ones. It
-// changes the order only in a broker without users, because that would change their rights.
+// changes the order only in a broker without users, because that would change their permissions.
 func (p *plan) addForeignPolicy(all, anonymous []acl.Rule) {
 	setsOrder := p.needsOrder && p.isFirst
 	if !setsOrder && len(all)+len(anonymous) == 0 {

@@ -64,7 +64,7 @@ func TestImportFromDynamicSecurity(t *testing.T) {
 		again := r.mustImport(builtin.ImportOptions{}, dynsec)
 		assert.Zero(t, again.Created+again.Updated)
 
-		// Another order would change the rights of the users that exist.
+		// Another order would change the permissions of the users that exist.
 		r = start(t, builtin.Config{})
 		r.create(builtin.User{Name: "old", Rules: rules(t, "allow both #; deny both x")})
 		notes = r.mustImport(builtin.ImportOptions{}, dynsec).Notes

@@ -31,7 +31,7 @@ func memoryFor(f *File) int64 {
 	return size*memoryPerByte + int64(min(lines, maxImported))*memoryPerLine
 }
 
-// checkMemory returns an error if the broker's memory limit has no room for an import.
+// checkMemory returns an error if the broker's memory limit has no space for an import.
 func (u *Users) checkMemory(files []File) error {
 	var needed int64
 	for i := range files {
@@ -48,7 +48,7 @@ func (u *Users) checkMemory(files []File) error {
 	return &shoal.Error{
 		ReasonCode: packets.QuotaExceeded,
 		Reason: fmt.Sprintf("nothing was imported: that needs about %d MiB of memory, and the limit "+
-			"has room for %d MiB; split the file, or raise the limit (limits.memory, WithMemoryLimit)",
+			"has space for %d MiB; split the file, or raise the limit (limits.memory, WithMemoryLimit)",
 			needed>>20, room>>20),
 	}
 }

@@ -232,7 +232,7 @@ func TestMistakesChangeNothing(t *testing.T) {
 				"good,s3cret\nold,s3cret\ne,s3cret,,,x\n8.61235E+14,s3cret\nf,s3cret \ng,HASH\nh,s3\"cret": {
 				"f:3: the name is empty", `f:4: the user "b" has no password`, `f:5: the user "c": the group`,
 				"f:6: disabled must be", `f:7: the user "good" is there twice; see f:2`, "f:8: the user \"old\" e",
-				"f:9: cell 5", "f:10: a spreadsheet has rounded", "f:11: the password begins or ends",
+				"f:9: cell 5", "f:10: a spreadsheet has rounded", "f:11: the password starts or ends",
 				"f:12: the password is a hash", "f:13: a quotation mark",
 			},
 			"name,hash,group\na,HASH,g\nb,HASH,g": {`f:2: the user "a": the group "g" does not`},

@@ -17,7 +17,7 @@ var keySeed = maphash.MakeSeed()
 
 // keySet has the keys that were read for clients since the last invalidation of all clients. A
 // change of any other key cannot concern a client of this node. After such an invalidation the keys
-// of all connected clients are read again, so the set can then begin anew.
+// of all connected clients are read again, so the set can then start anew.
 type keySet struct {
 	mu     sync.Mutex
 	hashes map[uint64]struct{}

@@ -20,7 +20,7 @@ type Limits struct {
 	// MessagesPerSecond and BytesPerSecond are how fast each client may publish; a faster one is
 	// slowed down. If one of them is set, shoal.RateLimits.Client does not apply.
 	MessagesPerSecond, BytesPerSecond int64
-	// QueuedMessages and QueuedBytes limit the queue of each client. A client that is absent keeps
+	// QueuedMessages and QueuedBytes limit the queue of each client. A client that is offline keeps
 	// its earlier limits until it returns.
 	QueuedMessages, QueuedBytes int64
 }

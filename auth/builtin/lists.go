@@ -49,7 +49,7 @@ func (c *listCache) get(order acl.Order, r *record) *acl.List {
 	return cached.list
 }
 
-// put makes room by removing a random list.
+// put makes space by removing a random list.
 func (c *listCache) put(key string, cached cachedList) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

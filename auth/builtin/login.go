@@ -136,7 +136,7 @@ type rights struct {
 	missing *record
 }
 
-// rightsOf reads the rights of a user. The name "" stands for anonymous clients.
+// rightsOf reads the permissions of a user. The name "" stands for anonymous clients.
 func rightsOf(ctx context.Context, read reader, name string) (*rights, error) {
 	policy, err := read(ctx, policyKey)
 	if err != nil {

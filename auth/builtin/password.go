@@ -10,7 +10,7 @@ import (
 	"github.com/shoalmq/shoal/auth/password"
 )
 
-// generate returns a random password. It begins with a letter, so that it is text in a spreadsheet.
+// generate returns a random password. It starts with a letter, so that it is text in a spreadsheet.
 func generate() string { return "P" + rand.Text() }
 
 // fastHash returns the hash of a random password, in the format "$6$" of mosquitto_passwd.

@@ -13,7 +13,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/acl"
-	"github.com/shoalmq/shoal/internal/base/typo"
+	"github.com/shoalmq/shoal/internal/base/textfile"
 )
 
 const (
@@ -138,7 +138,7 @@ func (p *plan) warn(line int, why error) {
 // warnOfTypos records the filters that look mistyped.
 func (p *plan) warnOfTypos(line int, rules []acl.Rule) {
 	for _, r := range rules {
-		if err := typo.InFilter(r.Filter, r.Effect == acl.Deny); err != nil {
+		if err := textfile.TypoInFilter(r.Filter, r.Effect == acl.Deny); err != nil {
 			p.warn(line, err)
 		}
 	}

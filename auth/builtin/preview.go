@@ -9,11 +9,11 @@ import (
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/internal/userlimits"
 	"github.com/shoalmq/shoal/internal/base/ipnet"
-	"github.com/shoalmq/shoal/internal/broker/sharerules"
+	"github.com/shoalmq/shoal/internal/broker/access"
 )
 
-// Change is a user, a group or the policy as it is to be, for [Users.Preview]. Exactly one is set.
-// Versions are ignored.
+// Change is a user, a group or the policy in its proposed state, for [Users.Preview]. Exactly one
+// is set. Versions are ignored.
 type Change struct {
 	User   *User
 	Group  *Group
@@ -98,20 +98,20 @@ type preview struct {
 	changed *record
 	users   map[string]*changedRights // by name; nil for those that the change does not concern
 	// The shared groups that the rules of all users name.
-	groupsBefore, groupsAfter sharerules.Set
+	groupsBefore, groupsAfter access.GroupSet
 }
 
 // closesGroup reports whether the change closes a shared group, and so may concern any user.
 func (p *preview) closesGroup() bool {
 	for g := range p.changed.sharedGroups() {
-		if p.groupsBefore.StateOf(g) != sharerules.Closed {
+		if p.groupsBefore.StateOf(g) != access.GroupClosed {
 			return true
 		}
 	}
 	return false
 }
 
-// changedRights has the rights of a user before and after a change.
+// changedRights has the permissions of a user before and after a change.
 type changedRights struct {
 	name          string
 	before, after *rights
@@ -173,7 +173,7 @@ func (p *preview) count(ctx context.Context, b *shoal.Broker) error {
 	return failed
 }
 
-// rightsOf returns the rights of a user, or nil if the change does not concern it.
+// rightsOf returns the permissions of a user, or nil if the change does not concern it.
 func (p *preview) rightsOf(ctx context.Context, name string) (*changedRights, error) {
 	if r, known := p.users[name]; known {
 		return r, nil
@@ -218,7 +218,7 @@ func (p *preview) loses(r *changedRights, sub *shoal.ClientSubscription) bool {
 	}
 	_ = splitTopic(&request) // the broker has checked the filter
 	_, request.Topic = shoal.SplitTenant(request.Topic)
-	allows := func(by *rights, named sharerules.Set) bool {
+	allows := func(by *rights, named access.GroupSet) bool {
 		c := acl.Client{UserName: r.name, ClientID: id, Attributes: by.user.attributes}
 		group := named.StateOf(by.groupOf(&request))
 		return by.user.superuser ||

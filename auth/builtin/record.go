@@ -1,6 +1,7 @@
 package builtin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -105,9 +106,7 @@ func appendRules(b []byte, rules []acl.Rule) []byte {
 		for _, q := range r.QoS {
 			qos |= 1 << q
 		}
-		if r.Actions == 0 {
-			r.Actions = acl.Both
-		}
+		r.Actions = cmp.Or(r.Actions, acl.Both)
 		b = append(b, byte(r.Effect), byte(r.Actions), qos, byte(r.Retain))
 		b = codec.AppendString(b, r.Filter)
 	}

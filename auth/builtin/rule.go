@@ -8,7 +8,7 @@ import (
 
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/internal/base/redact"
-	"github.com/shoalmq/shoal/internal/base/typo"
+	"github.com/shoalmq/shoal/internal/base/textfile"
 )
 
 // ruleText matches the first rule of a text: its effect, actions, options and filter.
@@ -32,7 +32,7 @@ func ParseRules(text string) (rules []acl.Rule, err error) {
 		m := ruleText.FindStringSubmatch(text)
 		if m == nil {
 			line, _, _ := strings.Cut(text, "\n")
-			return nil, invalidf("%.100q is no rule; write allow or deny, then publish, subscribe "+
+			return nil, invalidf("%.100q is not a rule; write allow or deny, then publish, subscribe "+
 				"or both, and a topic filter, as in: allow publish sensors/%%u/#", redact.Word(line))
 		}
 		rule, err := ruleOf(strings.ToLower(m[1]), strings.ToLower(m[2]), strings.ToLower(m[3]),
@@ -85,7 +85,7 @@ func ruleOf(effect, actions, options, filter string) (_ []acl.Rule, err error) {
 	}
 	rules, err := s.Rules()
 	if err == nil && !strings.HasPrefix(filter, `"`) {
-		if err := typo.InFilter(filter, effect == "deny"); err != nil {
+		if err := textfile.TypoInFilter(filter, effect == "deny"); err != nil {
 			return nil, invalidf("%v; if it is meant so, put it in double quotes", err)
 		}
 	}
@@ -106,7 +106,7 @@ func FormatRule(r acl.Rule) string {
 	quoted := strconv.Quote(r.Filter)
 	if quoted[1:len(quoted)-1] != r.Filter || strings.ContainsAny(r.Filter, "; ") ||
 		misplaced.MatchString(r.Filter) || hasOtherQuote(r.Filter) ||
-		typo.InFilter(r.Filter, r.Effect == acl.Deny) != nil {
+		textfile.TypoInFilter(r.Filter, r.Effect == acl.Deny) != nil {
 		return text + " " + quoted
 	}
 	return text + " " + r.Filter

@@ -6,7 +6,7 @@ import (
 	"sync"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/internal/broker/sharerules"
+	"github.com/shoalmq/shoal/internal/broker/access"
 )
 
 // A rule of any record closes a shared group for all users. So each node keeps an index of the
@@ -14,15 +14,15 @@ import (
 
 // sharedGroups returns the shared groups that the rules of a record name. Those of a user count in
 // its own tenant. Groups of users and the policy belong to no tenant, so theirs count in all.
-func (r *record) sharedGroups() sharerules.Set {
+func (r *record) sharedGroups() access.GroupSet {
 	if !r.exists {
 		return nil
 	}
-	tenant := sharerules.AllTenants
+	tenant := access.AllTenants
 	if r.isUser() {
 		tenant = r.tenant
 	}
-	named := make(sharerules.Set)
+	named := make(access.GroupSet)
 	for _, rule := range r.rules {
 		named.Add(tenant, rule.Filter)
 	}
@@ -40,8 +40,8 @@ type shareIndex struct {
 	loaded chan struct{} // closed after the first update
 
 	mu    sync.Mutex
-	byKey map[string]sharerules.Set // only the records that name a group
-	all   sharerules.Set            // their sum
+	byKey map[string]access.GroupSet // only the records that name a group
+	all   access.GroupSet            // their sum
 }
 
 // update reads the records with some keys, or all records if keys is nil. It reports whether a
@@ -68,8 +68,8 @@ func (x *shareIndex) update(ctx context.Context, t *shoal.Table, keys []string) 
 
 // replace gives some keys the groups in found, and reports whether that closes or opens a group.
 // The caller holds x.mu.
-func (x *shareIndex) replace(keys []string, found map[string]sharerules.Set) (hasChanged bool) {
-	change := make(sharerules.Set)
+func (x *shareIndex) replace(keys []string, found map[string]access.GroupSet) (hasChanged bool) {
+	change := make(access.GroupSet)
 	for _, key := range keys {
 		for g, n := range x.byKey[key] {
 			change[g] -= n
@@ -94,8 +94,8 @@ func (x *shareIndex) replace(keys []string, found map[string]sharerules.Set) (ha
 // readSharedGroups returns the groups that the records with some keys name, or all records if keys
 // is nil. It decodes only the records that name a group, which their first byte tells.
 func readSharedGroups(ctx context.Context, t *shoal.Table, keys []string,
-) (map[string]sharerules.Set, error) {
-	found := make(map[string]sharerules.Set)
+) (map[string]access.GroupSet, error) {
+	found := make(map[string]access.GroupSet)
 	add := func(stored shoal.Record) {
 		if len(stored.Value) == 0 || stored.Value[0] != shareFormat {
 			return
@@ -127,8 +127,8 @@ func readSharedGroups(ctx context.Context, t *shoal.Table, keys []string,
 	return found, nil
 }
 
-func sumOf(byKey map[string]sharerules.Set) sharerules.Set {
-	all := make(sharerules.Set)
+func sumOf(byKey map[string]access.GroupSet) access.GroupSet {
+	all := make(access.GroupSet)
 	for _, named := range byKey {
 		for g, n := range named {
 			all[g] += n
@@ -146,7 +146,7 @@ func (x *shareIndex) awaitLoaded(ctx context.Context) {
 
 // groups returns a copy of the groups that the rules name, or false if ctx ends before they are
 // known.
-func (x *shareIndex) groups(ctx context.Context) (sharerules.Set, bool) {
+func (x *shareIndex) groups(ctx context.Context) (access.GroupSet, bool) {
 	x.awaitLoaded(ctx)
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -154,7 +154,7 @@ func (x *shareIndex) groups(ctx context.Context) (sharerules.Set, bool) {
 }
 
 // stateOf returns whether the rules name a group, or false if ctx ends before that is known.
-func (x *shareIndex) stateOf(ctx context.Context, g sharerules.Group) (sharerules.State, bool) {
+func (x *shareIndex) stateOf(ctx context.Context, g access.Group) (access.GroupState, bool) {
 	x.awaitLoaded(ctx)
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -162,8 +162,8 @@ func (x *shareIndex) stateOf(ctx context.Context, g sharerules.Group) (sharerule
 }
 
 // groupsWith returns the groups that the rules would name with a changed record.
-func (x *shareIndex) groupsWith(changed *record) sharerules.Set {
-	byKey := make(map[string]sharerules.Set)
+func (x *shareIndex) groupsWith(changed *record) access.GroupSet {
+	byKey := make(map[string]access.GroupSet)
 	x.mu.Lock()
 	maps.Copy(byKey, x.byKey)
 	x.mu.Unlock()
@@ -171,14 +171,14 @@ func (x *shareIndex) groupsWith(changed *record) sharerules.Set {
 	return sumOf(byKey)
 }
 
-// StateOf implements sharerules.Rules. Without a broker, only the first users are known.
-func (l logins) StateOf(ctx context.Context, g sharerules.Group) sharerules.State {
+// StateOf implements access.GroupRules. Without a broker, only the first users are known.
+func (l logins) StateOf(ctx context.Context, g access.Group) access.GroupState {
 	if l.u.table.Load() == nil {
-		return max(l.u.firstGroups.StateOf(g), sharerules.Unknown)
+		return max(l.u.firstGroups.StateOf(g), access.GroupUnknown)
 	}
 	state, known := l.u.shares.stateOf(ctx, g)
 	if !known {
-		return sharerules.Closed
+		return access.GroupClosed
 	}
 	return state
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 )
 
-// DeleteTenant deletes the users of a tenant. It is made for the field Delete of tenants.Config.
+// DeleteTenant deletes the users of a tenant. It is meant for the field Delete of tenants.Config.
 // After an error, call it again.
 func (u *Users) DeleteTenant(ctx context.Context, tenant string) error {
 	if err := shoal.CheckTenant(tenant); err != nil {

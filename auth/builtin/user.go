@@ -135,8 +135,8 @@ func (u *Users) Create(ctx context.Context, user User, password string,
 	return r.user(), generated, nil
 }
 
-// Update replaces all of a user but its password, if it still has user.Version. That may be
-// [shoal.AnyVersion].
+// Update replaces everything about a user except its password, if it still has user.Version. That
+// may be [shoal.AnyVersion].
 func (u *Users) Update(ctx context.Context, user User) (User, error) {
 	if user.Version == 0 {
 		return User{}, errNoVersion

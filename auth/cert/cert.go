@@ -67,15 +67,9 @@ type Authenticator struct {
 
 // New creates an [Authenticator] and reads the revocation lists.
 func New(cfg Config) (*Authenticator, error) {
-	if cfg.Name == "" {
-		cfg.Name = CommonName
-	}
-	if cfg.Source.Name == "" {
-		cfg.Source.Name = "cert"
-	}
-	if cfg.Logger == nil {
-		cfg.Logger = slog.New(slog.DiscardHandler)
-	}
+	cfg.Name = cmp.Or(cfg.Name, CommonName)
+	cfg.Source.Name = cmp.Or(cfg.Source.Name, "cert")
+	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	for field, f := range map[string]Field{"Name": cfg.Name, "ClientID": cfg.ClientID} {
 		if _, known := cfg.value(new(x509.Certificate), f); !known && f != "" {
 			return nil, fmt.Errorf("cert: Config.%s is %q; it must be %q, %q, %q, %q, %q or %q",

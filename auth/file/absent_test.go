@@ -45,8 +45,8 @@ func (w *watchedLogins) isKept() bool {
 	return w.last.Value() != nil
 }
 
-// An absent device costs no Principal, unless the source would not find the same one again. Its
-// rights apply in both cases.
+// An offline device costs no Principal, unless the source would not find the same one again. Its
+// permissions apply in both cases.
 func TestAbsentClientsKeepNoPrincipal(t *testing.T) {
 	users := "users:\n  ann: {password: '" + hash(t, "x") + "'}\n"
 	const allowed, denied = "rules: [{allow: both, topic: t}]\n", "rules: [{allow: both, topic: u}]\n"

@@ -22,7 +22,7 @@
 //	    groups: [staff]
 //	    rules: []
 //	    attributes: {tenant: t1}      # for rules with %{tenant}
-//	    tenant: acme                  # keeps it apart; rules do not contain it
+//	    tenant: acme                  # isolates it; rules do not contain it
 //	    mount-point: t1               # prefix of all topics; rules contain it
 //	    networks: [192.0.2.0/24]      # it may connect only from these
 //	    limits: {messages-per-second: 10, queued-bytes: 1MiB}
@@ -36,8 +36,8 @@
 // rule for "$share/workers/jobs/#" closes that shared group for all clients without such a rule.
 //
 // Users and groups can have networks, and the limits connections, messages-per-second,
-// bytes-per-second, queued-messages and queued-bytes. They mean what they mean in package
-// auth/builtin.
+// bytes-per-second, queued-messages and queued-bytes. They have the same meaning as in
+// package auth/builtin.
 //
 // Unknown and duplicate keys, invalid rules, and passwords that are not hashes are errors,
 // which contain the line, the column and the field. All errors in a file are reported together.
@@ -56,15 +56,15 @@
 // a change. A script that opens the file several times, with longer pauses, must write a new file
 // and rename it.
 //
-// Connected clients get their new rights at once. Clients whose user was removed,
-// disabled, or given another password are disconnected with Not authorized (0x87), and so are
-// those that have left the user's networks. Clients whose limits have changed are disconnected
-// with Administrative action (0x98).
+// Connected clients get their new permissions at once. Clients whose user was removed, disabled, or
+// given another password are disconnected with Not authorized (0x87), and so are those that have
+// left the user's networks. Clients whose limits have changed are disconnected with Administrative
+// action (0x98).
 //
 // # Files of other brokers
 //
 // Config.MosquittoPasswords and Config.MosquittoACL read the password_file and the acl_file of
-// mosquitto. An acl_file means what it means there:
+// mosquitto. An acl_file has the same meaning as in mosquitto:
 //
 //   - "topic" lines before the first "user" line apply only to anonymous clients, and "pattern"
 //     lines to all clients whose user name and ClientID have no '+' and no '#'.
@@ -76,7 +76,7 @@
 // group as in package auth/acl.
 //
 // A line that probably matches nothing gives a warning, and so do rules for a user who is not in
-// the password_file. Unlike mosquitto, the package also reads indented comments, tabs behind the
+// the password_file. Unlike mosquitto, the package also reads indented comments, tabs after the
 // first word of a line, and line ends of CR alone.
 //
 // With Config.StrictACL, lines that match nothing are errors, and package auth/acl decides:
@@ -86,7 +86,7 @@
 // [NewLedger] reads the ledger of mochi and comqtt, and the blacklist.yml of comqtt.
 //
 // As in mosquitto 2.0.11, a line of a password_file that cannot be used is skipped: one without a
-// colon, with an empty or plain-text password, or in another encoding than UTF-8. The log has its
-// number. If a user is there twice, the last valid line counts. A file in which no line has a colon
-// is refused.
+// colon, with an empty or plain-text password, or in another encoding than UTF-8. The log gives its
+// line number. If a user is listed twice, the last valid line counts. A file in which no line has a
+// colon is refused.
 package file

@@ -21,7 +21,7 @@ import (
 	"github.com/shoalmq/shoal/auth/password"
 	"github.com/shoalmq/shoal/auth/source"
 	"github.com/shoalmq/shoal/internal/base/textfile"
-	"github.com/shoalmq/shoal/internal/broker/sharerules"
+	"github.com/shoalmq/shoal/internal/broker/access"
 )
 
 // Config is the configuration of an [Authenticator]: either Path, or the files of mosquitto.
@@ -160,8 +160,8 @@ func (f *files) Rules(ctx context.Context, s *source.Subject) (*acl.List, error)
 	return f.now.Load().Rules(ctx, s)
 }
 
-// StateOf implements sharerules.Rules.
-func (f *files) StateOf(_ context.Context, g sharerules.Group) sharerules.State {
+// StateOf implements access.GroupRules.
+func (f *files) StateOf(_ context.Context, g access.Group) access.GroupState {
 	return f.now.Load().named.StateOf(g)
 }
 
@@ -270,10 +270,10 @@ func (f *files) parse(data map[string]string) (*contents, error) {
 	})
 	c.judged = judgedRulesOf(c.mosquitto)
 	// An acl_file has no tenants, so its rules are the same in all.
-	c.noteGroups(sharerules.AllTenants, c.mosquitto.Everybody)
-	c.noteGroups(sharerules.AllTenants, c.mosquitto.Anonymous)
+	c.noteGroups(access.AllTenants, c.mosquitto.Everybody)
+	c.noteGroups(access.AllTenants, c.mosquitto.Anonymous)
 	for _, own := range c.mosquitto.Users {
-		c.noteGroups(sharerules.AllTenants, own)
+		c.noteGroups(access.AllTenants, own)
 	}
 	for name, line := range c.mosquitto.Lines {
 		if users[name] == nil && !c.anyName { // mosquitto accepts this, for users of other sources

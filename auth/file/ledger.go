@@ -12,14 +12,13 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/internal/watch"
-	"github.com/shoalmq/shoal/internal/broker/recheck"
-	"github.com/shoalmq/shoal/internal/broker/sharerules"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/packets"
 )
 
 // LedgerConfig is the configuration of a [Ledger].
 type LedgerConfig struct {
-	// Path is the file, in YAML format, or in JSON format if it begins with a brace. Required.
+	// Path is the file, in YAML format, or in JSON format if it starts with a brace. Required.
 	Path string
 	// Next makes the file a blacklist.yml. Next is called for clients and topics that the file
 	// does not mention.
@@ -34,10 +33,9 @@ type LedgerConfig struct {
 // uses comqtt's blacklist.yml in front of another Authenticator. Close it after the broker has
 // been shut down; this does not close Next.
 //
-// Both files have rules for clients whose ClientID, user name and remote address (with its
-// port) match patterns. An empty pattern and "*" match everything, and "10.0.*" matches
-// everything that begins with "10.0.". An address without a port or "*" could never match, and is
-// an error.
+// Both files have rules for clients whose ClientID, user name and remote address (with its port)
+// match patterns. An empty pattern and "*" match everything, and "10.0.*" matches everything that
+// starts with "10.0.". An address without a port or "*" could never match, and is an error.
 //
 //   - auth rules: the first rule that matches accepts or refuses the client. A ledger also
 //     compares the password, examines its users before its rules, and refuses clients that no
@@ -58,7 +56,7 @@ type Ledger struct {
 	log     *slog.Logger
 	now     atomic.Pointer[ledger]
 	watcher *watch.Watcher
-	link    *recheck.Link
+	link    *access.Link
 
 	mu      sync.Mutex
 	read    map[string]string
@@ -66,10 +64,10 @@ type Ledger struct {
 }
 
 // shareRules gives the embedded field of Ledger a name that is not exported.
-type shareRules = sharerules.Handle
+type shareRules = access.GroupHandle
 
 // links does the same for another embedded field.
-type links = recheck.Handle
+type links = access.LinkHandle
 
 var _ interface {
 	shoal.Authenticator
@@ -84,9 +82,9 @@ func NewLedger(cfg LedgerConfig) (*Ledger, error) {
 		return nil, errors.New("file: LedgerConfig.Path is empty")
 	}
 	l := &Ledger{cfg: cfg, log: orDiscard(cfg.Logger)}
-	l.shareRules = sharerules.NewHandle(l.stateOfGroup)
-	l.link = &recheck.Link{ExpireAll: func() {}, Forget: func(string) {}} // a ledger has no cache
-	l.links = recheck.NewHandle(append(recheck.LinksOf(cfg.Next), l.link)...)
+	l.shareRules = access.NewGroupHandle(l.stateOfGroup)
+	l.link = &access.Link{ExpireAll: func() {}, Forget: func(string) {}} // a ledger has no cache
+	l.links = access.NewLinkHandle(append(access.LinksOf(cfg.Next), l.link)...)
 	data, err := readAll([]string{cfg.Path})
 	if err != nil {
 		return nil, err
@@ -174,6 +172,14 @@ type entered struct {
 
 // Unwrap returns the Principal from Next, or nil if Next was not called.
 func (e *entered) Unwrap() *shoal.Principal { return e.next }
+
+// IsUnverified tells the broker whether the client was accepted without a password.
+func (e *entered) IsUnverified() bool {
+	if e.next != nil {
+		return access.IsUnverified(e.next.Data)
+	}
+	return e.by.any()
+}
 
 func remoteOf(c *shoal.Credentials) string {
 	if c.RemoteAddr == nil {
@@ -314,9 +320,9 @@ func (l *Ledger) Authorize(ctx context.Context, r *shoal.AccessRequest) error {
 			Reason:     "the ledger does not allow it",
 		}
 	case isNamed && !l.isClosed(ctx, r):
-		sharerules.Private.Admit(ctx)
+		access.GroupPrivate.Admit(ctx)
 		return nil
-	case d == acl.Allowed && !l.isClosed(ctx, r) && !sharerules.Private.IsRequired(ctx),
+	case d == acl.Allowed && !l.isClosed(ctx, r) && !access.GroupPrivate.IsRequired(ctx),
 		l.cfg.Next == nil:
 		return nil
 	}
@@ -335,20 +341,20 @@ func (l *Ledger) Authorize(ctx context.Context, r *shoal.AccessRequest) error {
 	return next.Authorize(ctx, r)
 }
 
-func (l *Ledger) stateOfGroup(ctx context.Context, g sharerules.Group) sharerules.State {
+func (l *Ledger) stateOfGroup(ctx context.Context, g access.Group) access.GroupState {
 	next, _ := l.cfg.Next.(shoal.Authorizer)
-	return sharerules.StateIn(ctx, next, g)
+	return access.GroupStateIn(ctx, next, g)
 }
 
 // isClosed reports whether r is a subscription in a shared group that the rules of Next
 // name, or that the broker has closed.
 func (l *Ledger) isClosed(ctx context.Context, r *shoal.AccessRequest) bool {
-	g := sharerules.Group{ShareName: r.Group}
+	g := access.Group{ShareName: r.Group}
 	if r.Principal != nil {
 		g.Tenant = r.Principal.Tenant
 	}
-	return sharerules.Joining.IsRequired(ctx) ||
-		r.Group != "" && l.stateOfGroup(ctx, g) == sharerules.Closed
+	return access.GroupJoining.IsRequired(ctx) ||
+		r.Group != "" && l.stateOfGroup(ctx, g) == access.GroupClosed
 }
 
 // decide applies the ledger to a request. isNamed says that a filter has allowed it.

@@ -15,8 +15,7 @@ import (
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/internal/userfile"
 	"github.com/shoalmq/shoal/internal/base/textfile"
-	"github.com/shoalmq/shoal/internal/base/typo"
-	"github.com/shoalmq/shoal/internal/broker/sharerules"
+	"github.com/shoalmq/shoal/internal/broker/access"
 )
 
 // ledger has the contents of a ledger or of a blacklist.yml.
@@ -30,7 +29,7 @@ type ledger struct {
 }
 
 // match is a pattern. An empty one and "*" match everything. "abc*" matches all longer texts that
-// begin with "abc". Any other pattern matches only itself.
+// start with "abc". Any other pattern matches only itself.
 type match string
 
 func (m match) matches(s string) bool {
@@ -153,7 +152,7 @@ func (l *ledger) readJSON(path string, data []byte) error {
 func (l *ledger) findTypos(data []byte, filters map[string]int) {
 	const most = 20
 	for filter, access := range filters {
-		if err := typo.InFilter(filter, access != 3); err != nil && len(l.typos) < most {
+		if err := textfile.TypoInFilter(filter, access != 3); err != nil && len(l.typos) < most {
 			line := lineAt(data, int64(max(0, bytes.Index(data, []byte(filter)))))
 			l.typos = append(l.typos, userfile.Warning{Line: line, Problem: err})
 		}
@@ -313,23 +312,23 @@ func (d *document) numbers(to *map[string]int) func(*yaml.Node, string) {
 	return func(n *yaml.Node, path string) {
 		*to = make(map[string]int)
 		d.Each(n, path, func(key string, k, v *yaml.Node, path string) {
-			access, ok := d.Integer(v, path)
+			number, ok := d.Integer(v, path)
 			if !ok {
 				return
 			}
-			rules, err := acl.FromNumber(acl.LongestWins, escaped(key), access)
+			rules, err := acl.FromNumber(acl.LongestWins, escaped(key), number)
 			if err == nil {
 				_, err = acl.Compile(acl.LongestWins, rules)
 			}
-			if strings.HasPrefix(key, sharerules.Prefix) {
+			if strings.HasPrefix(key, access.GroupPrefix) {
 				err = errors.New("this file cannot name a shared group; leave out $share/ and the " +
 					"name of the group, or put the rule into a file of users")
 			}
 			if err != nil {
 				d.Wrong(k, path, "%v", err)
 			}
-			d.CheckFilter(k, key, access != 3)
-			(*to)[key] = access
+			d.CheckFilter(k, key, number != 3)
+			(*to)[key] = number
 		})
 	}
 }

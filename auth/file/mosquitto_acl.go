@@ -12,7 +12,7 @@ import (
 	"github.com/shoalmq/shoal/auth/internal/userfile"
 	"github.com/shoalmq/shoal/auth/source"
 	"github.com/shoalmq/shoal/internal/base/filterlist"
-	"github.com/shoalmq/shoal/internal/broker/sharerules"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/topics"
 )
 
@@ -46,7 +46,7 @@ func listOf(rules []acl.Rule) ruleList {
 
 // widestFilter covers a rule with any names in its placeholders, which may have several levels.
 func widestFilter(r *acl.Rule) string {
-	_, filter := sharerules.Split(r.Filter)
+	_, filter := access.SplitGroup(r.Filter)
 	if head, _, hasPlaceholder := strings.Cut(filter, "%"); hasPlaceholder {
 		return filterlist.Below(head)
 	}
@@ -110,7 +110,7 @@ func rulesFor(m *judgedRules, s *source.Subject, action acl.Actions,
 	add := func(from ruleList) {
 		for i := range from.index.For(topic) {
 			r := &from.rules[i]
-			group, filter := sharerules.Split(r.Filter)
+			group, filter := access.SplitGroup(r.Filter)
 			if r.Actions&action == 0 || filter == "" || !slices.Contains(groups, group) {
 				continue
 			}

@@ -117,7 +117,7 @@ func TestMosquittoFilesHaveLineNumbers(t *testing.T) {
 	for text, want := range map[string]string{
 		"user":                         ":1: user wants a name",
 		"topic":                        ":1: a topic is missing",
-		"# x\nallow all":               `:2: the line must begin with user, topic or pattern`,
+		"# x\nallow all":               `:2: the line must start with user, topic or pattern`,
 		"topic read a/#/b":             ":1: acl: rule 1",
 		"pattern a#\ntopic write b/#c": ":2: acl",
 	} {

@@ -7,7 +7,7 @@ import (
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/internal/userfile"
 	"github.com/shoalmq/shoal/auth/source"
-	"github.com/shoalmq/shoal/internal/broker/sharerules"
+	"github.com/shoalmq/shoal/internal/broker/access"
 )
 
 // contents has the users and rules of the files. It is never changed.
@@ -22,13 +22,13 @@ type contents struct {
 	judged    judgedRules // those rules, unless they are applied strictly
 	anyName   bool
 	typos     []userfile.Warning // in the users file or the acl_file
-	named     sharerules.Set     // the shared groups in all rules
+	named     access.GroupSet    // the shared groups in all rules
 }
 
 // noteGroups records the shared groups that some rules name in a tenant.
 func (c *contents) noteGroups(tenant string, rules []acl.Rule) {
 	if c.named == nil {
-		c.named = make(sharerules.Set)
+		c.named = make(access.GroupSet)
 	}
 	for _, r := range rules {
 		c.named.Add(tenant, r.Filter)
@@ -84,11 +84,11 @@ func parseUsers(path string, data []byte) (*contents, error) {
 	c.users = make(map[string]*user, len(f.Users))
 	c.unknown = compile(f.Rules)
 	c.nameless = compile(f.AnonymousRules).Merge(c.unknown)
-	c.noteGroups(sharerules.AllTenants, f.Rules)
+	c.noteGroups(access.AllTenants, f.Rules)
 	c.noteGroups("", f.AnonymousRules)
 	groups := make(map[string]*acl.List, len(f.Groups))
 	for name, g := range f.Groups {
-		c.noteGroups(sharerules.AllTenants, g.Rules)
+		c.noteGroups(access.AllTenants, g.Rules)
 		groups[name] = compile(g.Rules)
 	}
 	for i, u := range f.Users {

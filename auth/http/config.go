@@ -1,6 +1,7 @@
 package http
 
 import (
+	"cmp"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -93,16 +94,10 @@ func New(cfg Config) (*source.Authenticator, error) {
 }
 
 func (c Config) withDefaults() Config {
-	if c.Method == "" {
-		c.Method = http.MethodPost
-	}
+	c.Method = cmp.Or(c.Method, http.MethodPost)
 	c.Method = strings.ToUpper(c.Method)
-	if c.MaxIdle == 0 {
-		c.MaxIdle = defaultIdle
-	}
-	if c.Source.Name == "" {
-		c.Source.Name = "http"
-	}
+	c.MaxIdle = cmp.Or(c.MaxIdle, defaultIdle)
+	c.Source.Name = cmp.Or(c.Source.Name, "http")
 	if c.AuthFields == nil {
 		c.AuthFields = map[string]string{
 			"user_name": "${user_name}", "client_id": "${client_id}", "password": "${password}",

@@ -28,8 +28,8 @@
 // # Responses
 //
 // The status codes 401 and 403 refuse the client or the topic, and 204 allows it. 404 refuses a
-// login. From any URL but AuthURL it is no decision, because a router also gives it while the
-// service is being deployed. With 200, the body is a JSON object:
+// login. From any other URL than AuthURL, 404 does not count as a decision, because a router also
+// returns it while the service is being deployed. With 200, the body is a JSON object:
 //
 //	{"result": "allow", "name": "ann", "superuser": false, "attributes": {"tenant": "t1"},
 //	 "rules": [{"allow": "both", "topic": "a/%u/#"}], "expires": 1767225600}

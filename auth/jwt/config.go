@@ -1,6 +1,7 @@
 package jwt
 
 import (
+	"cmp"
 	"crypto"
 	"crypto/ecdsa"
 	"crypto/ed25519"
@@ -123,24 +124,16 @@ func typeOf(key any) (string, error) {
 // withDefaults returns c with its default values, and its keys. It returns an error if c is
 // invalid.
 func (c Config) withDefaults() (Config, []verifier, error) {
-	if c.From == "" {
-		c.From = FromPassword
-	}
-	if c.NameClaim == "" {
-		c.NameClaim = "sub"
-	}
-	if c.RulesClaim == "" {
-		c.RulesClaim = "acl"
-	}
+	c.From = cmp.Or(c.From, FromPassword)
+	c.NameClaim = cmp.Or(c.NameClaim, "sub")
+	c.RulesClaim = cmp.Or(c.RulesClaim, "acl")
 	if c.Refresh <= 0 {
 		c.Refresh = defaultRefresh
 	}
 	if c.KeepKeys <= 0 {
 		c.KeepKeys = defaultKeepKeys
 	}
-	if c.Source.Name == "" {
-		c.Source.Name = "jwt"
-	}
+	c.Source.Name = cmp.Or(c.Source.Name, "jwt")
 	c.Source.NoPassword = true // this package checks it itself
 	keys, err := c.keys()
 	if err != nil {

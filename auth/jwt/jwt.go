@@ -19,7 +19,7 @@ import (
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/source"
 	"github.com/shoalmq/shoal/internal/base/setting"
-	"github.com/shoalmq/shoal/internal/broker/recheck"
+	"github.com/shoalmq/shoal/internal/broker/access"
 )
 
 // verifier is a key with its type.
@@ -60,7 +60,7 @@ func New(cfg Config) (*source.Authenticator, error) {
 	a, err := source.New(t, cfg.Source)
 	if err == nil && t.set != nil {
 		t.set.removed = a.InvalidateAll
-		recheck.LinksOf(a)[0].Failure = t.set.failure // no query fails while keys are kept
+		access.LinksOf(a)[0].Failure = t.set.failure // no query fails while keys are kept
 	}
 	return a, err
 }
@@ -242,7 +242,7 @@ func (t *tokens) user(q *source.Query, claims jwt.MapClaims) (*source.User, erro
 	c := q.Credentials
 	name, _ := claims[t.cfg.NameClaim].(string)
 	if name == "" {
-		return nil, refused("jwt: the claim %s is no name", t.cfg.NameClaim)
+		return nil, refused("jwt: the claim %s is not a name", t.cfg.NameClaim)
 	}
 	if t.cfg.From == FromPassword && c.UserName != "" && c.UserName != name && !t.cfg.AnyUserName {
 		return nil, refused("jwt: the token is another user's")

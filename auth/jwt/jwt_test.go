@@ -207,7 +207,7 @@ func TestTokenAsUserName(t *testing.T) {
 		with("jwt", sign(t, "HS256", secret, "", hour("ann")))).Name)
 }
 
-// TestExpiredLoginMayDoNothing checks that the rights of a client end when its token expires.
+// TestExpiredLoginMayDoNothing checks that the permissions of a client end when its token expires.
 func TestExpiredLoginMayDoNothing(t *testing.T) {
 	a := open(t, jwt.Config{
 		Keys:   []jwt.Key{{Secret: secret}},

@@ -16,7 +16,7 @@ import (
 
 	"github.com/shoalmq/shoal/auth/source"
 	"github.com/shoalmq/shoal/internal/base/redact"
-	"github.com/shoalmq/shoal/internal/broker/recheck"
+	"github.com/shoalmq/shoal/internal/broker/access"
 )
 
 const (
@@ -132,7 +132,7 @@ func (s *keySet) get(ctx context.Context, age time.Duration,
 func (s *keySet) failure() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.err == nil || time.Since(s.tried) > recheck.FailureLasts {
+	if s.err == nil || time.Since(s.tried) > access.FailureLasts {
 		return nil
 	}
 	return fmt.Errorf("jwt: %s: %w", redact.URL(s.url), s.err)

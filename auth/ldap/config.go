@@ -14,7 +14,7 @@ import (
 
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/source"
-	"github.com/shoalmq/shoal/internal/broker/sharerules"
+	"github.com/shoalmq/shoal/internal/broker/access"
 )
 
 // Config is the configuration for [New].
@@ -89,7 +89,7 @@ func New(cfg Config) (*source.Authenticator, error) {
 		return nil, err
 	}
 	d := &directory{
-		cfg: cfg, groups: make(map[string]*acl.List), named: make(sharerules.Set),
+		cfg: cfg, groups: make(map[string]*acl.List), named: make(access.GroupSet),
 		idle: make(chan *conn, cfg.MaxIdle), nameAttributes: []string{cfg.NameAttribute},
 	}
 	for _, m := range comparedWithName.FindAllStringSubmatch(cfg.UserFilter, -1) {
@@ -102,7 +102,7 @@ func New(cfg Config) (*source.Authenticator, error) {
 		}
 		d.groups[name] = list
 		for _, r := range cfg.Groups[name] {
-			d.named.Add(sharerules.AllTenants, r.Filter)
+			d.named.Add(access.AllTenants, r.Filter)
 		}
 	}
 	return source.New(d, cfg.Source)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strings"
 	"unicode"
@@ -16,14 +17,14 @@ import (
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/source"
 	"github.com/shoalmq/shoal/internal/base/redact"
-	"github.com/shoalmq/shoal/internal/broker/sharerules"
+	"github.com/shoalmq/shoal/internal/broker/access"
 )
 
 // directory implements source.Source.
 type directory struct {
 	cfg    Config
 	groups map[string]*acl.List
-	named  sharerules.Set // the shared groups in Config.Groups
+	named  access.GroupSet // the shared groups in Config.Groups
 	idle   chan *conn
 	// nameAttributes has Config.NameAttribute, followed by the attributes that Config.UserFilter
 	// compares with the name.
@@ -35,8 +36,8 @@ var (
 	_ io.Closer       = (*directory)(nil)
 )
 
-// StateOf implements sharerules.Rules.
-func (d *directory) StateOf(_ context.Context, g sharerules.Group) sharerules.State {
+// StateOf implements access.GroupRules.
+func (d *directory) StateOf(_ context.Context, g access.Group) access.GroupState {
 	return d.named.StateOf(g)
 }
 
@@ -170,10 +171,7 @@ func (d *directory) entry(c *conn, template, name string) (*ldap.Entry, error) {
 	if err := d.service(c); err != nil {
 		return nil, err
 	}
-	attributes := slices.Clone(d.nameAttributes)
-	for _, of := range d.cfg.Attributes {
-		attributes = append(attributes, of)
-	}
+	attributes := slices.AppendSeq(slices.Clone(d.nameAttributes), maps.Values(d.cfg.Attributes))
 	// The limit is two, so that the result shows whether there is only one entry.
 	r := ldap.NewSearchRequest(d.cfg.BaseDN, ldap.ScopeWholeSubtree, ldap.NeverDerefAliases, 2, 0,
 		false,

@@ -1,5 +1,5 @@
-// Package ldap authenticates clients with an LDAP v3 directory. It searches the entry of the
-// user, verifies the password by a bind, and grants rights to the user's groups.
+// Package ldap authenticates clients with an LDAP v3 directory. It searches the entry of the user,
+// verifies the password by a bind, and grants permissions to the user's groups.
 //
 //	a, err := ldap.New(ldap.Config{
 //		URL:    "ldaps://directory.example.com",

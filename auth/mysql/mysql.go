@@ -1,6 +1,7 @@
 package mysql
 
 import (
+	"cmp"
 	"crypto/tls"
 	"database/sql"
 	"errors"
@@ -43,9 +44,7 @@ func New(cfg Config) (*source.Authenticator, error) {
 	if cfg.TLS != nil {
 		c.TLS = cfg.TLS
 	}
-	if c.Timeout == 0 {
-		c.Timeout = sqlpool.DialTimeout
-	}
+	c.Timeout = cmp.Or(c.Timeout, sqlpool.DialTimeout)
 	c.InterpolateParams = false // the queries are prepared
 	c.MultiStatements = false
 	c.Logger = &driver.NopLogger{} // the driver would log errors that it also returns

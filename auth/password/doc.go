@@ -1,5 +1,11 @@
 // Package password creates password hashes and verifies passwords.
 //
+//	stored, err := password.Make(password.Argon2id, []byte("secret"))
+//	…
+//	hash, err := password.Parse(stored)
+//	…
+//	ok := hash.Verify([]byte("secret"))
+//
 // [Parse] supports the following formats, which contain the algorithm and its parameters:
 //
 //	$argon2id$v=19$m=19456,t=2,p=1$salt$hash    argon2id and argon2i (PHC string)

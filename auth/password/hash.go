@@ -60,7 +60,7 @@ func Parse(stored string) (*Hash, error) {
 	}
 	parts := strings.Split(stored, "$")
 	if len(parts) < 3 || parts[0] != "" {
-		return nil, malformed("it does not begin with $scheme$; for hashes that do not, set a format")
+		return nil, malformed("it does not start with $scheme$; for hashes that do not, set a format")
 	}
 	switch scheme := parts[1]; scheme {
 	case "argon2id", "argon2i":

@@ -27,9 +27,10 @@ type host struct {
 	users int
 }
 
-// NewLimiter returns a Limiter for n concurrent hashes. If n is 0 or less, it is one less than
-// the number of processors, but at least one. Each hash may use up to 256 MiB of memory. If the Go
-// runtime has a memory limit, a hash also waits while others would take more than a sixth with it.
+// NewLimiter returns a Limiter for n concurrent hashes. If n is 0 or less, it is one less than the
+// number of processors, but at least one. Each hash may use up to 256 MiB of memory. If the Go
+// runtime has a memory limit, a hash also waits while it and the running hashes together would need
+// more than a sixth of that limit.
 func NewLimiter(n int) *Limiter {
 	if n <= 0 {
 		n = max(1, runtime.GOMAXPROCS(0)-1)

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/auth/password"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/parsertest"
 )
 
@@ -47,7 +48,7 @@ func TestHashesOfOthersAreRead(t *testing.T) {
 }
 
 func TestMake(t *testing.T) {
-	for _, s := range append(password.Schemes(), "") {
+	for _, s := range append(longtest.Some(t, 1, password.Schemes()), "") {
 		stored, err := password.Make(s, []byte(secret))
 		require.NoError(t, err)
 		again, err := password.Make(s, []byte(secret))

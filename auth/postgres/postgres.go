@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"cmp"
 	"crypto/tls"
 	"errors"
 	"slices"
@@ -52,9 +53,7 @@ func New(cfg Config) (*source.Authenticator, error) {
 		// Without prepared statements, the source also works through a pooler such as PgBouncer.
 		c.DefaultQueryExecMode = pgx.QueryExecModeExec
 	}
-	if c.ConnectTimeout == 0 {
-		c.ConnectTimeout = sqlpool.DialTimeout
-	}
+	c.ConnectTimeout = cmp.Or(c.ConnectTimeout, sqlpool.DialTimeout)
 	db := stdlib.OpenDB(*c)
 	sqlpool.Limit(db, cfg.MaxOpen, cfg.MaxIdle)
 	return sqlpool.NewAuthenticator(sqlsource.Config{

@@ -14,15 +14,16 @@ import (
 
 	"github.com/shoalmq/shoal/auth/password"
 	"github.com/shoalmq/shoal/auth/source"
-	"github.com/shoalmq/shoal/internal/broker/recheck"
+	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/access"
 )
 
 // Editor changes the users and rules in Redis. It implements UserStore of package admin. Its errors
 // match [fs.ErrNotExist] for an unknown user or rule, [fs.ErrExist] for a user who exists already,
 // and [fs.ErrInvalid] for a name or a password that cannot be stored.
 //
-// Passwords are stored as argon2id hashes, whatever Source.Passwords is; only with
-// password.BcryptOnly they are bcrypt hashes, which comqtt can read too.
+// Passwords are stored as argon2id hashes, whatever Source.Passwords is; the exception is
+// password.BcryptOnly, which gives bcrypt hashes, which comqtt can read too.
 type Editor struct {
 	store  *store
 	scheme password.Scheme
@@ -95,9 +96,10 @@ func (e *Editor) announce(ctx context.Context, name string) {
 const watchRetry = 2 * time.Second
 
 // Watch removes users from the cache of a when an Editor of any node changes them, until ctx ends.
-// Their clients are checked again. Without Watch, or while Redis is away, that takes a minute.
+// Their clients are checked again. Without Watch, or while Redis is unavailable, that takes a
+// minute.
 func (e *Editor) Watch(ctx context.Context, a *source.Authenticator) {
-	link := recheck.LinksOf(a)[0]
+	link := access.LinksOf(a)[0]
 	for ctx.Err() == nil {
 		if c, err := e.store.connected(ctx); err == nil {
 			// The Authenticator reports it if Redis fails.
@@ -107,10 +109,7 @@ func (e *Editor) Watch(ctx context.Context, a *source.Authenticator) {
 					link.CheckHere() // Redis tells the other nodes
 				})
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(watchRetry):
-		}
+		syncx.Sleep(ctx, watchRetry)
 	}
 }
 
@@ -182,8 +181,8 @@ const replace = `if redis.call('HGET', KEYS[1], ARGV[1]) ~= ARGV[2] then return 
 redis.call('HSET', KEYS[1], ARGV[1], ARGV[3])
 return 1`
 
-// ChangeUser keeps the password if pw is empty, what allow was if it is nil, and all other fields.
-// It returns whether the user may connect now.
+// ChangeUser keeps the password if pw is empty, the previous value of allow if that is nil, and all
+// other fields. It returns whether the user may connect now.
 func (e *Editor) ChangeUser(ctx context.Context, name, pw string, allow *bool) (bool, error) {
 	c, err := e.store.connected(ctx)
 	for err == nil {

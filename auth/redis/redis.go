@@ -2,6 +2,7 @@ package redis
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/json"
@@ -19,8 +20,7 @@ import (
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/source"
 	"github.com/shoalmq/shoal/internal/base/redisconn"
-	"github.com/shoalmq/shoal/internal/base/redisurl"
-	"github.com/shoalmq/shoal/internal/broker/recheck"
+	"github.com/shoalmq/shoal/internal/broker/access"
 )
 
 // Config is the configuration for [New].
@@ -47,9 +47,7 @@ func New(cfg Config) (*source.Authenticator, error) {
 	if err != nil {
 		return nil, err
 	}
-	if cfg.Source.Name == "" {
-		cfg.Source.Name = "redis"
-	}
+	cfg.Source.Name = cmp.Or(cfg.Source.Name, "redis")
 	return source.New(r, cfg.Source)
 }
 
@@ -57,7 +55,7 @@ func newStore(cfg Config) (*store, error) {
 	if cfg.URL == "" {
 		return nil, errors.New("redis: Config.URL is empty; write it as redis://user:password@host:6379/0")
 	}
-	option, err := redisurl.Parse(cfg.URL)
+	option, err := redisconn.ParseURL(cfg.URL)
 	if err != nil {
 		return nil, fmt.Errorf("redis: Config.URL cannot be read; %w", err)
 	}
@@ -72,12 +70,8 @@ func newStore(cfg Config) (*store, error) {
 		cfg.Change(&option)
 	}
 	r := &store{option: option, users: cfg.UsersKey, rules: cfg.RulesKey, order: cfg.Source.Order}
-	if r.users == "" {
-		r.users = "comqtt:auth"
-	}
-	if r.rules == "" {
-		r.rules = "comqtt:acl"
-	}
+	r.users = cmp.Or(r.users, "comqtt:auth")
+	r.rules = cmp.Or(r.rules, "comqtt:acl")
 	if cfg.Source.Order == acl.AsWritten {
 		return nil, errors.New("redis: Config.Source.Order is acl.AsWritten; the fields of a hash have no order")
 	}
@@ -86,7 +80,7 @@ func newStore(cfg Config) (*store, error) {
 
 // store implements source.Source.
 type store struct {
-	recheck.ByName
+	access.ByName
 
 	option       rueidis.ClientOption
 	users, rules string

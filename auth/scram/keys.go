@@ -1,6 +1,7 @@
 package scram
 
 import (
+	"cmp"
 	"crypto/hmac"
 	"crypto/pbkdf2"
 	"crypto/rand"
@@ -48,9 +49,7 @@ type Keys struct {
 func NewKeys(password string, iterations int) (Keys, error) {
 	salt := make([]byte, saltSize)
 	_, _ = rand.Read(salt) // never fails
-	if iterations == 0 {
-		iterations = DefaultIterations
-	}
+	iterations = cmp.Or(iterations, DefaultIterations)
 	return DeriveKeys(password, salt, iterations)
 }
 
@@ -120,7 +119,7 @@ func ParseKeys(s string) (Keys, error) {
 	}
 	rest, ok := strings.CutPrefix(s, Method+"$")
 	if !ok {
-		return malformed("they do not begin so")
+		return malformed("they do not start with that prefix")
 	}
 	work, keys, ok := strings.Cut(rest, "$")
 	iterations, salt, ok2 := strings.Cut(work, ":")

@@ -30,8 +30,8 @@ func TestKeysText(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, want, string(text))
 	for broken, reason := range map[string]string{
-		"":                                                       "begin",
-		"SCRAM-SHA-1$4096:YQ==$YQ==:YQ==":                        "begin",
+		"":                                                       "start",
+		"SCRAM-SHA-1$4096:YQ==$YQ==:YQ==":                        "start",
 		"SCRAM-SHA-256$4096:YQ==":                                "missing",
 		"SCRAM-SHA-256$4096$YQ==:YQ==":                           "missing",
 		"SCRAM-SHA-256$4096:YQ==$YQ==":                           "missing",

@@ -1,6 +1,7 @@
 package scram
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
@@ -12,7 +13,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/internal/userlimits"
 	"github.com/shoalmq/shoal/internal/base/ipnet"
-	"github.com/shoalmq/shoal/internal/broker/recheck"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -78,9 +79,7 @@ func New(cfg Config) (*Authenticator, error) {
 		return nil, fmt.Errorf("scram: Config.Secret has %d bytes; it must have at least 16, or be nil", len(cfg.Secret))
 	}
 	cfg.Secret = append([]byte(nil), cfg.Secret...)
-	if cfg.Iterations == 0 {
-		cfg.Iterations = DefaultIterations
-	}
+	cfg.Iterations = cmp.Or(cfg.Iterations, DefaultIterations)
 	k := Keys{Salt: cfg.Secret[:16], Iterations: cfg.Iterations}
 	if err := k.check(); err != nil {
 		return nil, fmt.Errorf("%w: Config.Iterations", err)
@@ -174,7 +173,7 @@ func (a *Authenticator) Review(ctx context.Context, p *shoal.Principal) error {
 			Reason:     "the user was deleted, or has another password",
 		}
 		if known {
-			refusal.Err = recheck.ErrLogInAgain
+			refusal.Err = access.ErrLogInAgain
 		}
 		return refusal
 	case keys.tenant != l.tenant:

@@ -9,7 +9,7 @@ import (
 
 	"github.com/sony/gobreaker/v2"
 
-	"github.com/shoalmq/shoal/internal/broker/recheck"
+	"github.com/shoalmq/shoal/internal/broker/access"
 )
 
 // question is a query to the source.
@@ -194,7 +194,7 @@ type failure struct {
 
 // recentFailure returns the error of the last query, for the broker's status.
 func (a *Authenticator) recentFailure() error {
-	if f := a.failure.Load(); f != nil && time.Since(f.at) < recheck.FailureLasts {
+	if f := a.failure.Load(); f != nil && time.Since(f.at) < access.FailureLasts {
 		return fmt.Errorf("%s: cannot be asked: %w", a.cfg.Name, f.err)
 	}
 	return nil

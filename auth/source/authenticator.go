@@ -19,8 +19,7 @@ import (
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/password"
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/broker/recheck"
-	"github.com/shoalmq/shoal/internal/broker/sharerules"
+	"github.com/shoalmq/shoal/internal/broker/access"
 )
 
 // Authenticator implements [shoal.Authenticator] and [shoal.Authorizer] with a [Source]. Create
@@ -32,9 +31,9 @@ type Authenticator struct {
 	cfg       Config
 	source    Source
 	everybody *acl.List
-	named     sharerules.Set // the groups in Config.Everybody
+	named     access.GroupSet // the groups in Config.Everybody
 	macKey    []byte
-	link      *recheck.Link
+	link      *access.Link
 
 	caches any // see cachesOf
 
@@ -47,11 +46,11 @@ type Authenticator struct {
 	// foundByName is set after a login of a user with a Hash and the name of the query, and
 	// foundOtherwise after any other; see UserExists.
 	foundByName, foundOtherwise atomic.Bool
-	// hasLent is set once the program has called FindPrincipal. The program may then decide about a
-	// client by the Principal of another user.
+	// hasLent is set once the application has called FindPrincipal. The application may then decide
+	// about a client by the Principal of another user.
 	hasLent atomic.Bool
 
-	// isReviewed is set when a broker has begun its regular reviews of this source's clients.
+	// isReviewed is set when a broker has started its regular reviews of this source's clients.
 	isReviewed atomic.Bool
 
 	life   context.Context
@@ -64,7 +63,7 @@ type Authenticator struct {
 }
 
 // links gives the embedded field of Authenticator a name that is not exported.
-type links = recheck.Handle
+type links = access.LinkHandle
 
 var _ interface {
 	shoal.Authenticator
@@ -97,17 +96,17 @@ func New(s Source, cfg Config) (*Authenticator, error) {
 		},
 		slots: make(chan struct{}, cfg.Questions),
 	}
-	a.named = make(sharerules.Set)
+	a.named = make(access.GroupSet)
 	for _, r := range cfg.Everybody {
-		a.named.Add(sharerules.AllTenants, r.Filter)
+		a.named.Add(access.AllTenants, r.Filter)
 	}
-	a.shareRules = sharerules.NewHandle(a.stateOfGroup)
+	a.shareRules = access.NewGroupHandle(a.stateOfGroup)
 	a.life, a.cancel = context.WithCancel(context.Background())
-	a.link = &recheck.Link{
+	a.link = &access.Link{
 		ExpireAll: a.expireAll, Forget: a.forget, UsersChanged: a.usersChanged,
 		Failure: a.recentFailure,
 	}
-	a.links = recheck.NewHandle(a.link)
+	a.links = access.NewLinkHandle(a.link)
 	if cfg.Recheck > 0 {
 		a.asking.Go(a.recheckAll)
 	}
@@ -131,7 +130,7 @@ func (a *Authenticator) Close() error {
 }
 
 // Check tests whether the source is reachable and correctly configured, if the source supports
-// that; otherwise it returns nil. Call it at the start of the program to find errors before
+// that; otherwise it returns nil. Call it at the start of the application to find errors before
 // clients connect.
 func (a *Authenticator) Check(ctx context.Context) error {
 	c, ok := a.source.(interface{ Check(context.Context) error })

@@ -9,7 +9,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/internal/userlimits"
-	"github.com/shoalmq/shoal/internal/broker/sharerules"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -19,9 +19,9 @@ func (a *Authenticator) Authorize(ctx context.Context, r *shoal.AccessRequest) e
 	closed := a.isClosed(ctx, r)
 	d, err := a.decide(ctx, r, closed)
 	switch {
-	case errors.Is(err, sharerules.ErrClosed):
+	case errors.Is(err, access.ErrGroupClosed):
 		a.n.denied.Add(1)
-		return &shoal.Error{ReasonCode: packets.NotAuthorized, Reason: sharerules.ErrClosed.Reason}
+		return &shoal.Error{ReasonCode: packets.NotAuthorized, Reason: access.ErrGroupClosed.Reason}
 	case d == acl.Denied && errors.Is(err, ErrDenied):
 		a.n.denied.Add(1)
 		return &shoal.Error{ReasonCode: packets.NotAuthorized, Reason: "access is refused", Err: err}
@@ -37,7 +37,7 @@ func (a *Authenticator) Authorize(ctx context.Context, r *shoal.AccessRequest) e
 		a.n.denied.Add(1)
 		return &shoal.Error{ReasonCode: packets.NotAuthorized, Reason: "no rule allows it"}
 	case a.cfg.ACL != Anyone && isPrivate(r):
-		sharerules.Private.Admit(ctx)
+		access.GroupPrivate.Admit(ctx)
 	}
 	a.n.allowed.Add(1)
 	return nil
@@ -76,7 +76,7 @@ func (a *Authenticator) decide(ctx context.Context, r *shoal.AccessRequest, clos
 	case a.cfg.ACL == Anyone:
 		return acl.Allowed, nil
 	case s.User != nil && s.User.Superuser:
-		sharerules.AdmitSuperuser(ctx)
+		access.AdmitSuperuser(ctx)
 		return acl.Allowed, nil
 	case s.User != nil && userlimits.RefusesWildcards(s.User.Attributes, r):
 		return acl.Denied, nil
@@ -95,7 +95,7 @@ func (a *Authenticator) decide(ctx context.Context, r *shoal.AccessRequest, clos
 	case err != nil:
 		return acl.NoMatch, err
 	case s.User != nil && s.User.Superuser: // Source.Rules has found the user
-		sharerules.AdmitSuperuser(ctx)
+		access.AdmitSuperuser(ctx)
 		return acl.Allowed, nil
 	}
 	access := a.access(l, s, list)
@@ -118,7 +118,7 @@ func (a *Authenticator) decide(ctx context.Context, r *shoal.AccessRequest, clos
 
 // isPrivate reports whether r is for topics that only a rule can allow.
 func isPrivate(r *shoal.AccessRequest) bool {
-	return r.Action == shoal.ActionSubscribe && sharerules.IsPrivate(r.Topic)
+	return r.Action == shoal.ActionSubscribe && access.IsPrivateGroup(r.Topic)
 }
 
 func (a *Authenticator) allowsUnmatched(r *shoal.AccessRequest) bool {

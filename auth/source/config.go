@@ -1,6 +1,7 @@
 package source
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -39,8 +40,8 @@ type Down string
 
 // The values of Config.WhenDown.
 const (
-	// Refuse answers Server unavailable (0x88) where the cache has no valid answer. That refuses a
-	// login, and takes no permission from a connected client. This is the default.
+	// Refuse answers Server unavailable (0x88) when the cache has no valid answer. That refuses a
+	// login, and removes no permission from a connected client. This is the default.
 	Refuse Down = "refuse"
 	// Stale also uses answers that are older than Config.TTL by up to Config.StaleFor, and
 	// refuses everything else.
@@ -69,7 +70,7 @@ type Config struct {
 	MountAttribute string
 	// TenantAttribute is the name of an attribute with the tenant, for users without User.Tenant.
 	// If it is set, every client needs a tenant. Users without a valid one and anonymous clients
-	// are refused, and so are all whom WhenDown would let in without a query.
+	// are refused, and so are all clients that WhenDown would let in without a query.
 	TenantAttribute string
 	// NoPassword also passes clients without a name or a password to the source.
 	NoPassword bool
@@ -82,8 +83,9 @@ type Config struct {
 	// Everybody has rules for all clients, which come before those of the source. They are
 	// evaluated in the same Order. Use the placeholder %u for user names.
 	//
-	// A Source tells only the rules of one client. So to close a shared group for all clients, name
-	// it here: a rule that denies "$share/workers" leaves it to those whose rules allow joining it.
+	// A Source returns the rules of only one client at a time. So to close a shared group for all
+	// clients, name it here: a rule that denies "$share/workers" leaves it to those whose rules
+	// allow joining it.
 	Everybody []acl.Rule
 	// Order says which rule decides if several apply. Default acl.DenyWins.
 	Order acl.Order
@@ -93,8 +95,8 @@ type Config struct {
 	// only the messages whose topics they allow, as mosquitto does. By default such a subscription
 	// is refused. It has no effect on the decisions of a Judge.
 	//
-	// A message that is filtered out takes no room in the client's queue, unless the broker cannot
-	// check an absent client; see shoal.PrincipalFinder.
+	// A message that is filtered out takes no space in the client's queue, unless the broker cannot
+	// check an offline client; see shoal.PrincipalFinder.
 	FilterOnDelivery bool
 	// Local says that the source has its data in memory, so that a cache is not necessary.
 	Local bool
@@ -105,13 +107,13 @@ type Config struct {
 	// TTL is how long answers are cached. Default one minute. A negative value disables the
 	// cache.
 	TTL time.Duration
-	// NegativeTTL is how long the cache contains that a user is unknown, that a password is
-	// wrong, or that there are no rules. Default 5 s. A negative value disables this.
+	// NegativeTTL is how long the cache remembers that a user is unknown, that a password is wrong,
+	// or that there are no rules. Default 5 s. A negative value disables this.
 	NegativeTTL time.Duration
 	// Recheck is how often the source is asked again about the user of each connected client, in
-	// whole minutes. A node checks at most 1,000 clients a second. A shorter interval has all
-	// clients checked at once each time. Default one minute. A negative value means never, for a
-	// source whose changes are all reported with Invalidate.
+	// whole minutes. A node checks at most 1,000 clients a second. With an interval below a minute,
+	// all clients are checked at once each time. Default one minute. A negative value means never,
+	// for a source whose changes are all reported with Invalidate.
 	Recheck time.Duration
 	// Entries is the maximum number of cached answers of each kind. Default 10,000.
 	Entries int
@@ -136,25 +138,23 @@ const (
 
 // withDefaults returns c with its default values, or an error if c is invalid.
 func (c Config) withDefaults() (Config, error) {
-	orElse(&c.Name, "source")
-	orElse(&c.Login, ByUserName)
-	orElse(&c.ACL, ByUserName)
-	orElse(&c.WhenDown, Refuse)
-	orElse(&c.Timeout, defaultTimeout)
-	orElse(&c.Questions, defaultQuestions)
-	orElse(&c.TTL, defaultTTL)
+	c.Name = cmp.Or(c.Name, "source")
+	c.Login = cmp.Or(c.Login, ByUserName)
+	c.ACL = cmp.Or(c.ACL, ByUserName)
+	c.WhenDown = cmp.Or(c.WhenDown, Refuse)
+	c.Timeout = cmp.Or(c.Timeout, defaultTimeout)
+	c.Questions = cmp.Or(c.Questions, defaultQuestions)
+	c.TTL = cmp.Or(c.TTL, defaultTTL)
 	if c.Recheck > 0 {
 		c.TTL = min(c.TTL, c.Recheck)
 	}
-	orElse(&c.NegativeTTL, min(defaultNegativeTTL, max(c.TTL, 1)))
-	orElse(&c.Entries, defaultEntries)
-	orElse(&c.StaleFor, defaultStaleFor)
+	c.NegativeTTL = cmp.Or(c.NegativeTTL, min(defaultNegativeTTL, max(c.TTL, 1)))
+	c.Entries = cmp.Or(c.Entries, defaultEntries)
+	c.StaleFor = cmp.Or(c.StaleFor, defaultStaleFor)
 	if c.Limiter == nil {
 		c.Limiter = password.NewLimiter(0)
 	}
-	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
-	}
+	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	var errs []error
 	wrong := func(format string, args ...any) {
 		errs = append(errs, fmt.Errorf("%s: Config."+format, append([]any{c.Name}, args...)...))
@@ -176,11 +176,4 @@ func (c Config) withDefaults() (Config, error) {
 		wrong("Passwords: %w", err)
 	}
 	return c, errors.Join(errs...)
-}
-
-func orElse[T comparable](v *T, otherwise T) {
-	var zero T
-	if *v == zero {
-		*v = otherwise
-	}
 }

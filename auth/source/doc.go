@@ -23,8 +23,9 @@
 // another slow hash.
 //
 // Once a slow hash has been verified, an unknown user and a wrong password for a fast hash cost
-// that hash too, so that the time of a refusal does not tell which users exist. It still tells
-// before that, and for users whose slow hashes have other algorithms or parameters.
+// that hash too, so that the time of a refusal does not reveal which users exist. The timing can
+// still reveal that before the first slow hash, and for users whose slow hashes have other
+// algorithms or parameters.
 //
 // # Caching
 //
@@ -39,24 +40,25 @@
 //
 // # Changes
 //
-// The broker has the user of each connected client looked up again about once a minute; see
+// The broker looks up the user of each connected client again about once a minute; see
 // Config.Recheck. Clients whose user was removed, disabled, or given another password, tenant or
 // mount point are then disconnected with Not authorized (0x87); see [Authenticator.Review].
 //
 // To make a change effective at once, call [Authenticator.Invalidate] on any node. Connected
-// clients then get their new rights, also for existing subscriptions. The packages for files and
-// certificates call it by themselves. To end the logins of one user, and to learn whether all nodes
-// have done so, call [shoal.Broker.Revoke].
+// clients then get their new permissions, also for existing subscriptions. The packages for files
+// and certificates call it by themselves. To end the logins of one user, and to learn whether all
+// nodes have done so, call [shoal.Broker.Revoke].
 //
 // # Failures
 //
-// A query is cancelled after Config.Timeout. After five failures in a row, there are no queries
-// for a second, and then a single one as a test, so that clients do not wait each time.
-// Config.WhenDown says what happens to logins in the meantime. By default they are refused with
-// Server unavailable (0x88). Connected clients stay, and keep the permissions that they had; see
-// [shoal.Authorizer]. A client that waits for the source does not delay other clients.
+// A query is cancelled after Config.Timeout. After five failures in a row, a circuit breaker stops
+// all queries for a second and then lets a single one through as a test, so that clients do not
+// wait each time. Config.WhenDown says what happens to logins in the meantime. By default they are
+// refused with Server unavailable (0x88). Connected clients stay, and keep the permissions that
+// they had; see [shoal.Authorizer]. A client that waits for the source does not delay other
+// clients.
 //
-// A query that fails only because of what a client has sent is no failure; see [ErrRejected]. A
-// timeout is always one, so with [Allow] a flood of logins that overloads the source lets clients
-// in. Limit the rate of connections if you use it.
+// A query that fails only because of what a client has sent does not count as a failure; see
+// [ErrRejected]. A timeout always counts, so with [Allow] a flood of logins that overloads the
+// source lets clients in. Limit the rate of connections if you use it.
 package source

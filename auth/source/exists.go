@@ -5,7 +5,7 @@ import (
 	"errors"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/internal/broker/recheck"
+	"github.com/shoalmq/shoal/internal/broker/access"
 )
 
 // UserExists implements shoal.UserChecker. It always queries the source, because a cached answer
@@ -52,11 +52,11 @@ func (a *Authenticator) UserExists(ctx context.Context, name string) (bool, erro
 func (a *Authenticator) FindPrincipal(ctx context.Context, named *shoal.Principal,
 ) (*shoal.Principal, error) {
 	a.link.Join(ctx)
-	if !recheck.IsForBroker(ctx) {
+	if !access.IsForBroker(ctx) {
 		a.hasLent.Store(true)
 	}
 	_, keyed := a.source.(Keyed)
-	findsByName := a.cfg.Local || recheck.FindsByName(a.source) ||
+	findsByName := a.cfg.Local || access.FindsByName(a.source) ||
 		!keyed && a.foundByName.Load() && !a.foundOtherwise.Load()
 	if !findsByName || a.cfg.Login == Anyone {
 		return nil, errors.ErrUnsupported
@@ -70,8 +70,8 @@ func (a *Authenticator) FindPrincipal(ctx context.Context, named *shoal.Principa
 		return nil, found.refusal
 	case found.user.Name != "" && found.user.Name != name, expired(found.user):
 		return nil, errors.ErrUnsupported
-	case found.user.Disabled && recheck.IsForLogin(ctx):
-		return nil, recheck.ErrDisabled
+	case found.user.Disabled && access.IsForLogin(ctx):
+		return nil, access.ErrDisabled
 	}
 	l := new(login)
 	if !found.user.Verified {

@@ -4,7 +4,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/broker/recheck"
+	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/access"
 )
 
 // Invalidate makes a change of one user effective at once. name is a user name or a ClientID. It
@@ -87,16 +88,11 @@ func (a *Authenticator) expireAll() {
 func (a *Authenticator) recheckAll() {
 	tick := time.NewTicker(a.cfg.Recheck)
 	defer tick.Stop()
-	for {
-		select {
-		case <-tick.C:
-			if a.cfg.Recheck < recheck.Interval || !a.isReviewed.Load() {
-				a.expireAll()
-				a.link.RefreshHere()
-				a.tellHearers()
-			}
-		case <-a.life.Done():
-			return
+	for syncx.Await(a.life, tick.C) == nil {
+		if a.cfg.Recheck < access.RecheckInterval || !a.isReviewed.Load() {
+			a.expireAll()
+			a.link.RefreshHere()
+			a.tellHearers()
 		}
 	}
 }

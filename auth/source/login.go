@@ -1,6 +1,7 @@
 package source
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -70,10 +71,7 @@ func (a *Authenticator) Authenticate(ctx context.Context,
 	if err := a.verify(ctx, q, found); err != nil {
 		return nil, err
 	}
-	name := found.user.Name
-	if name == "" {
-		name = q.Name
-	}
+	name := cmp.Or(found.user.Name, q.Name)
 	if found.user.Verified || name != q.Name {
 		a.foundOtherwise.Store(true)
 	} else {

@@ -12,7 +12,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/internal/userlimits"
-	"github.com/shoalmq/shoal/internal/broker/recheck"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -29,7 +29,7 @@ type login struct {
 	findAs packets.Optional[string] // the name, if FindPrincipal needs no query for it
 }
 
-// IsFindable implements rights.Login. Another Authenticator may have changed p.
+// IsFindable implements access.Login. Another Authenticator may have changed p.
 func (l *login) IsFindable(p *shoal.Principal) bool {
 	u := l.known.Load().user
 	tenant, _ := l.by.tenantOf(u) // the login has succeeded
@@ -37,6 +37,9 @@ func (l *login) IsFindable(p *shoal.Principal) bool {
 		p.MountPoint == l.by.mountOf(u) && maps.Equal(p.Attributes, u.Attributes) &&
 		slices.Equal(p.Groups, u.Groups)
 }
+
+// IsUnverified tells the broker whether the client was accepted without a query.
+func (l *login) IsUnverified() bool { return l.unasked }
 
 // known is the last data of a user, and the number of invalidations at that time.
 type known struct {
@@ -51,7 +54,8 @@ type known struct {
 // revoked is the error for a connected client that must be disconnected.
 type revoked struct {
 	reason string
-	// user is set if only the password has changed, so that the user still has rights.
+	// user is set if only the password has changed, so that the user still has
+	// permissions.
 	user *User
 }
 
@@ -60,20 +64,19 @@ func (r *revoked) Error() string { return r.reason }
 func (r *revoked) refusal() error {
 	e := &shoal.Error{ReasonCode: packets.NotAuthorized, Reason: r.reason}
 	if r.user != nil {
-		e.Err = recheck.ErrLogInAgain
+		e.Err = access.ErrLogInAgain
 	}
 	return e
 }
 
 func isRevoked(err error) bool {
-	var r *revoked
-	return errors.As(err, &r)
+	return errors.As(err, new(*revoked))
 }
 
 // Review implements shoal.Reviewer. It refuses a connected client if its user was removed, was
 // disabled or has expired, if the password, the tenant or the mount point has changed, if the
-// client is no longer in the user's networks, or if a Source that is a [Reviewer] refuses it.
-// If the Source verifies passwords itself and is no Reviewer, clients stay connected; use
+// client is no longer in the user's networks, or if a Source that is a [Reviewer] refuses it. If
+// the Source verifies passwords itself and is not a Reviewer, clients stay connected; use
 // Broker.Revoke to disconnect them. Clients also stay connected while the Source is unavailable.
 // One that [Allow] has let in has to log in again when the Source is back.
 func (a *Authenticator) Review(ctx context.Context, p *shoal.Principal) error {
@@ -82,7 +85,7 @@ func (a *Authenticator) Review(ctx context.Context, p *shoal.Principal) error {
 		return nil
 	}
 	a.link.Join(ctx)
-	if recheck.WantsFreshAnswers(ctx) {
+	if access.WantsFreshAnswers(ctx) {
 		a.isReviewed.Store(true)
 	}
 	if l.whileDown && a.answers(ctx, p.Name) {
@@ -132,8 +135,8 @@ const recentAnswer = 5 * time.Second
 // isDue reports whether a review must ask again about what the source has said at a time. It is so
 // if the answer would be older than Config.Recheck at the broker's next review.
 func (a *Authenticator) isDue(ctx context.Context, at time.Time) bool {
-	return a.cfg.Recheck >= 0 && recheck.WantsFreshAnswers(ctx) &&
-		time.Since(at) > max(a.cfg.Recheck-recheck.Interval, 0)+recentAnswer
+	return a.cfg.Recheck >= 0 && access.WantsFreshAnswers(ctx) &&
+		time.Since(at) > max(a.cfg.Recheck-access.RecheckInterval, 0)+recentAnswer
 }
 
 // answers reports whether the source answers a query about a name.

@@ -5,22 +5,22 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/acl"
-	"github.com/shoalmq/shoal/internal/broker/sharerules"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/topics"
 )
 
 // shareRules gives the embedded field of Authenticator a name that is not exported.
-type shareRules = sharerules.Handle
+type shareRules = access.GroupHandle
 
 // stateOfGroup says whether the rules name a shared group. A database, a service or a token tells
 // only the rules of one user at a time, so there only Config.Everybody closes a group for all.
-func (a *Authenticator) stateOfGroup(ctx context.Context, g sharerules.Group) sharerules.State {
+func (a *Authenticator) stateOfGroup(ctx context.Context, g access.Group) access.GroupState {
 	if a.cfg.ACL == Anyone {
-		return sharerules.NoRules
+		return access.GroupNoRules
 	}
 	a.link.Join(ctx)
 	state := a.named.StateOf(g)
-	if all, ok := a.source.(sharerules.Rules); ok {
+	if all, ok := a.source.(access.GroupRules); ok {
 		state = max(state, all.StateOf(ctx, g))
 	}
 	return state
@@ -29,32 +29,32 @@ func (a *Authenticator) stateOfGroup(ctx context.Context, g sharerules.Group) sh
 // isClosed reports whether r is a subscription in a shared group that the rules name, or
 // that the broker has closed.
 func (a *Authenticator) isClosed(ctx context.Context, r *shoal.AccessRequest) bool {
-	return r.Group != "" && (sharerules.Joining.IsRequired(ctx) || a.namesGroup(ctx, r))
+	return r.Group != "" && (access.GroupJoining.IsRequired(ctx) || a.namesGroup(ctx, r))
 }
 
 // namesGroup reports whether the rules of this source name the group of r.
 func (a *Authenticator) namesGroup(ctx context.Context, r *shoal.AccessRequest) bool {
-	g := sharerules.Group{ShareName: r.Group}
+	g := access.Group{ShareName: r.Group}
 	if r.Principal != nil {
 		g.Tenant = r.Principal.Tenant
 	}
-	return a.stateOfGroup(ctx, g) == sharerules.Closed
+	return a.stateOfGroup(ctx, g) == access.GroupClosed
 }
 
 // mayJoin returns an error if the rules of a client keep it out of the group of r. closed says that
 // any rule names the group.
-func mayJoin(ctx context.Context, access *acl.Access, r *shoal.AccessRequest, closed bool) error {
-	switch d := access.Joins(r); {
+func mayJoin(ctx context.Context, rules *acl.Access, r *shoal.AccessRequest, closed bool) error {
+	switch d := rules.Joins(r); {
 	case d == acl.Allowed:
-		sharerules.Joining.Admit(ctx)
+		access.GroupJoining.Admit(ctx)
 		return nil
 	case d == acl.NoMatch && !closed:
 		return nil
 	}
-	if rule := access.Denial(r); rule != "" {
+	if rule := rules.Denial(r); rule != "" {
 		return deniedBy(rule)
 	}
-	return sharerules.ErrClosed
+	return access.ErrGroupClosed
 }
 
 // judgeJoining decides about a closed group. The Judge gets the filter with the ShareName, so that
@@ -68,7 +68,7 @@ func (a *Authenticator) judgeJoining(
 	}
 	if common.Joins(r) != acl.Allowed {
 		if !a.namesGroup(ctx, r) { // the Judge may allow every topic, without meaning any group
-			return acl.Denied, sharerules.ErrClosed
+			return acl.Denied, access.ErrGroupClosed
 		}
 		whole := *r
 		whole.Topic = topics.Shared{Group: r.Group, Filter: r.Topic}.String()
@@ -77,9 +77,9 @@ func (a *Authenticator) judgeJoining(
 			return d, err
 		}
 		if d != acl.Allowed {
-			return acl.Denied, sharerules.ErrClosed
+			return acl.Denied, access.ErrGroupClosed
 		}
 	}
-	sharerules.Joining.Admit(ctx)
+	access.GroupJoining.Admit(ctx)
 	return acl.Allowed, nil
 }

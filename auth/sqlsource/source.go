@@ -13,7 +13,7 @@ import (
 
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/source"
-	"github.com/shoalmq/shoal/internal/broker/recheck"
+	"github.com/shoalmq/shoal/internal/broker/access"
 )
 
 // Config is the configuration of a [Source].
@@ -32,7 +32,7 @@ type Config struct {
 }
 
 // byName gives the embedded field of Source a name that is not exported.
-type byName = recheck.ByName //nolint:unused // recheck.FindsByName looks for its method
+type byName = access.ByName //nolint:unused // access.FindsByName looks for its method
 
 // Source implements [source.Source]. Create one with [New].
 type Source struct {

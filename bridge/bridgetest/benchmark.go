@@ -54,8 +54,9 @@ func PublishAll(b *testing.B, sb *shoal.Broker, done func() bool) {
 	report()
 }
 
-// Measure begins a measurement of b.N messages. report ends it, and reports messages per second,
-// and the processor time of this process per message, which is 0 where the system does not tell it.
+// Measure starts a measurement of b.N messages. The returned function ends it, and reports messages
+// per second, and the processor time of this process per message, which is 0 where the system does
+// not report it.
 func Measure(b *testing.B) (report func()) {
 	b.Helper()
 	began := time.Now()

@@ -34,8 +34,8 @@ type Source struct {
 // will never accept must become a dead letter (see [shoal.BridgeHost.SetAsideIncoming]). One that
 // the broker cannot accept at present must wait, and the status must say so.
 //
-// Each test calls open for a system of its own. They run at the same time, except for the last one,
-// which alone calls Source.Away.
+// Each test calls open for its own system. The tests run in parallel, except for the last one,
+// which is the only one that calls Source.Away.
 func RunInbound(t *testing.T, open func(t *testing.T) Source) {
 	t.Helper()
 	var running sync.WaitGroup
@@ -126,7 +126,7 @@ func sentWhileStopped(t *testing.T, s Source) {
 	}
 }
 
-// The probe is the only retained message for which there is room.
+// The probe is the only retained message for which there is space.
 func refusedByTheBroker(t *testing.T, s Source) {
 	store := memory.New()
 	b := s.listen(t, "in/", shoal.WithStorage(store),

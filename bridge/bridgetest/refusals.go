@@ -43,11 +43,11 @@ func refusesEverything(t *testing.T, f Far) {
 	b := Start(t, f.Bridge(t))
 	publish(t, b, 0, 1)
 	f.expect(t, 1)
-	mend := f.Refuse(t, "")
+	fix := f.Refuse(t, "")
 	publish(t, b, 1, 50)
 	Eventually(t, "the status has a problem", func() bool { return b.Bridges()[0].Problem != "" })
 	require.LessOrEqual(t, b.Bridges()[0].Delivered, uint64(1))
-	mend()
+	fix()
 	f.expectAll(t, numbers("", 50))
 	awaitEmpty(t, b)
 }
@@ -60,7 +60,7 @@ func badMessages(t *testing.T, f Far) {
 	b := Start(t, f.Bridge(t))
 	publish(t, b, 0, 1)
 	f.expect(t, 1)
-	mend := f.Refuse(t, "bad")
+	fix := f.Refuse(t, "bad")
 	bad := numbers("bad", 43)
 	send := func(topic, payload string) {
 		require.NoError(t, b.Publish(t.Context(),
@@ -89,7 +89,7 @@ func badMessages(t *testing.T, f Far) {
 	}
 	require.ElementsMatch(t, bad, listed)
 
-	mend()
+	fix()
 	_, err = b.ResendDeadLetters(t.Context(), q)
 	require.NoError(t, err)
 	f.expectAll(t, append(numbers("", 31), bad...))

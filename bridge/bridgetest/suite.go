@@ -28,17 +28,18 @@ type Far struct {
 	// Away makes the other system unreachable, and Back makes it reachable again, with its
 	// data. If they are nil, this is not tested.
 	Away, Back func(t testing.TB)
-	// Refuse makes the other system refuse all payloads that begin with a prefix, which may be
-	// empty, until mend is called. It gives the same answer for each. The bridge must then keep
-	// messages with shoal.BridgeHost.SetAside. If Refuse is nil, this is not tested.
-	Refuse func(t testing.TB, prefix string) (mend func())
+	// Refuse makes the other system refuse all payloads that start with a prefix, which may be
+	// empty, until fix is called. It gives the same answer for each. The bridge must then
+	// dead-letter these messages with shoal.BridgeHost.SetAside. If Refuse is nil, this is not
+	// tested.
+	Refuse func(t testing.TB, prefix string) (fix func())
 	// Slow makes the other system take so long for each message that 10 at a time are no problem
 	// for the bridge, while 100 exceed its timeout. If it is nil, this is not tested.
 	Slow func(t testing.TB)
 }
 
-// Patience is how long a test waits for something to happen. It is long because machines may be
-// busy.
+// Patience is the timeout for which a test waits for something to happen. It is long because
+// machines may be busy.
 const Patience = time.Minute
 
 // Run runs all tests. Each of them calls open for a system of its own.

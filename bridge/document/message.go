@@ -1,6 +1,7 @@
 package document
 
 import (
+	"encoding/hex"
 	"time"
 
 	"github.com/shoalmq/shoal"
@@ -14,6 +15,12 @@ type Message struct {
 	Retain  bool   `json:"retain"`
 	Client  string `json:"client,omitempty"` // the publisher's ClientID
 	Time    string `json:"time"`             // RFC 3339; when it was sent, or for Kafka arrived
+
+	// These fields are the same as in [shoal.Message]. A message in an event has no ID, and only a
+	// stated time.
+	User    string    `json:"user,omitempty"`
+	ID      string    `json:"id,omitempty"` // hexadecimal
+	Created time.Time `json:"created,omitzero"`
 
 	ContentType     string         `json:"contentType,omitempty"`
 	ResponseTopic   string         `json:"responseTopic,omitempty"`
@@ -35,9 +42,12 @@ func OfMessage(m *shoal.Message) *Message {
 	p := &m.Properties
 	d := &Message{
 		Topic: m.TopicName, Payload: m.Payload, QoS: byte(m.QoS), Retain: m.Retain,
-		Client: m.Publisher, Time: now(),
+		Client: m.Publisher, User: m.User, Time: now(), Created: m.Created().UTC(),
 		ContentType: p.ContentType.Or(""), ResponseTopic: p.ResponseTopic.Or(""),
 		CorrelationData: p.CorrelationData,
+	}
+	if id := m.ID(); id != [16]byte{} {
+		d.ID = hex.EncodeToString(id[:])
 	}
 	if v, ok := p.PayloadFormatIndicator.Get(); ok {
 		d.PayloadFormat = &v

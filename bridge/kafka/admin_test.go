@@ -3,6 +3,7 @@ package kafka_test
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -18,6 +19,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/bridge/bridgetest"
 	"github.com/shoalmq/shoal/bridge/kafka"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 )
 
 // start starts a broker with a bridge, which need not have a rule in Out.
@@ -97,8 +99,8 @@ func strictFake(t *testing.T) (*kfake.Cluster, []string) {
 	return c, c.ListenAddrs()
 }
 
-// refuseWrites makes a simulated Kafka answer all records for a topic with an error, until mend.
-func refuseWrites(c *kfake.Cluster, topic string, with *kerr.Error) (mend func()) {
+// refuseWrites makes a simulated Kafka answer all records for a topic with an error, until fix.
+func refuseWrites(c *kfake.Cluster, topic string, with *kerr.Error) (fix func()) {
 	var mended atomic.Bool
 	id := c.TopicInfo(topic).TopicID
 	c.ControlKey(int16(kmsg.Produce), func(r kmsg.Request) (kmsg.Response, error, bool) {
@@ -151,5 +153,9 @@ func together(t *testing.T, brokers []string, cases map[string]kafkaCase) {
 func TestCasesWithTheFake(t *testing.T) {
 	t.Parallel()
 	_, brokers := strictFake(t)
-	together(t, brokers, kafkaCases)
+	cases := maps.Clone(kafkaCases)
+	if !longtest.Enabled(t) {
+		delete(cases, "hand over") // it waits ten seconds for Kafka to rebalance
+	}
+	together(t, brokers, cases)
 }

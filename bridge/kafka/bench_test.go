@@ -17,10 +17,10 @@ import (
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
 )
 
-// BenchmarkToKafka publishes QoS 1 messages on a hundred goroutines of the program. Kafka
+// BenchmarkToKafka publishes QoS 1 messages on a hundred goroutines of the application. Kafka
 // acknowledges them with all in-sync replicas, of which there is one. "without Kafka" publishes the
-// same messages to a persistent subscription of the program, to measure the cost of publishing and
-// of the session.
+// same messages to a persistent subscription of the application, to measure the cost of publishing
+// and of the session.
 func BenchmarkToKafka(b *testing.B) {
 	b.Run("kafka", func(b *testing.B) {
 		k := testservers.Kafka(b)
@@ -56,7 +56,7 @@ func BenchmarkToKafka(b *testing.B) {
 }
 
 // BenchmarkFromKafka publishes existing records from Kafka with QoS 1 to one subscription of the
-// program.
+// application.
 func BenchmarkFromKafka(b *testing.B) {
 	k := testservers.Kafka(b)
 	cl, err := kgo.NewClient(kgo.SeedBrokers(k.Addr()), kgo.AllowAutoTopicCreation(),

@@ -11,7 +11,6 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/bridge/internal/delivery"
-	"github.com/shoalmq/shoal/bridge/internal/inbound"
 	"github.com/shoalmq/shoal/internal/base/filterlist"
 )
 
@@ -101,7 +100,7 @@ type running struct {
 	b            *Bridge
 	h            *shoal.BridgeHost
 	problems     delivery.Problems
-	inbound      inbound.Publisher
+	inbound      delivery.Inbound
 	totalLag     atomic.Int64 // of all rules in In
 	warnedOfLoop atomic.Bool
 }
@@ -120,7 +119,7 @@ func (r *running) report(part string, err error) {
 	}
 }
 
-// recovered ends what report has begun.
+// recovered ends what report has started.
 func (r *running) recovered(part string) {
 	if r.problems.Clear(part) {
 		r.h.Logger().Info("kafka: messages cross again", "part", part)

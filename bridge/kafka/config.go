@@ -1,6 +1,7 @@
 package kafka
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -27,8 +28,8 @@ type Config struct {
 
 	// Acks says when Kafka acknowledges a record. Default AcksAll.
 	Acks Acks
-	// NotIdempotent disables Kafka's detection of records that are sent again. It is required
-	// with Acks other than AcksAll.
+	// NotIdempotent disables Kafka's detection of duplicate records. It is required with Acks other
+	// than AcksAll.
 	NotIdempotent bool
 	Compression   Compression
 	Partitioner   Partitioner
@@ -150,17 +151,17 @@ type In struct {
 	Topics []string
 	// Group is the consumer group. It is required, and each rule needs its own.
 	Group string
-	// Topic is a template for the TopicName: ${topic} is the topic in Kafka, ${key} the key of
-	// the record, and ${header:NAME} a header. Default "${header:mqtt.topic}". It may name a
-	// tenant, as in "$shoal/tenant/acme/${key}", but a key or a header cannot choose one. Records
-	// that lead to an invalid TopicName, or to one that begins with $, become dead letters.
+	// Topic is a template for the TopicName: ${topic} is the topic in Kafka, ${key} the key of the
+	// record, and ${header:NAME} a header. Default "${header:mqtt.topic}". It may name a tenant, as
+	// in "$shoal/tenant/acme/${key}", but a key or a header cannot choose one. Records that lead to
+	// an invalid TopicName, or to one that starts with $, become dead letters.
 	Topic string
 	// QoS and Retain are set in the published messages. QoS is 1 by default; set QoS0 for 0.
 	QoS    packets.QoS
 	QoS0   bool
 	Retain bool
-	// FromStart makes a new consumer group begin with the oldest record. By default it begins
-	// with the records that are written after the bridge has started for the first time.
+	// FromStart makes a new consumer group start with the oldest record. By default it starts with
+	// the records that are written after the bridge has started for the first time.
 	FromStart bool
 	// Batch is how many records are published before their offsets are committed. Default 500.
 	Batch int
@@ -187,24 +188,12 @@ type Events struct {
 }
 
 func (c *Config) setDefaults() {
-	if c.Name == "" {
-		c.Name = "kafka"
-	}
-	if c.ClientID == "" {
-		c.ClientID = "shoal"
-	}
-	if c.QoS == 0 {
-		c.QoS = 1
-	}
-	if c.Linger == 0 {
-		c.Linger = 5 * time.Millisecond
-	}
-	if c.BatchBytes == 0 {
-		c.BatchBytes = 1_000_000
-	}
-	if c.Timeout == 0 {
-		c.Timeout = 10 * time.Second
-	}
+	c.Name = cmp.Or(c.Name, "kafka")
+	c.ClientID = cmp.Or(c.ClientID, "shoal")
+	c.QoS = cmp.Or(c.QoS, 1)
+	c.Linger = cmp.Or(c.Linger, 5*time.Millisecond)
+	c.BatchBytes = cmp.Or(c.BatchBytes, 1_000_000)
+	c.Timeout = cmp.Or(c.Timeout, 10*time.Second)
 	if c.Events.Format == FormatRaw {
 		c.Events.Format = FormatJSON
 	}
@@ -215,15 +204,11 @@ func (c *Config) setDefaults() {
 	}
 	for i := range c.In {
 		in := &c.In[i]
-		if in.Topic == "" {
-			in.Topic = "${header:mqtt.topic}"
-		}
+		in.Topic = cmp.Or(in.Topic, "${header:mqtt.topic}")
 		if in.QoS == 0 && !in.QoS0 {
 			in.QoS = 1
 		}
-		if in.Batch == 0 {
-			in.Batch = 500
-		}
+		in.Batch = cmp.Or(in.Batch, 500)
 	}
 }
 

@@ -64,7 +64,7 @@ func (d *limitedDecompressor) retryPause(failures int) time.Duration {
 	return pause - rand.N(pause/5) // or all nodes would return to Kafka at once
 }
 
-// renew is called after each poll. It makes room again once most records have left the client.
+// renew is called after each poll. It makes space again once most records have left the client.
 func (d *limitedDecompressor) renew(cl *kgo.Client) {
 	waiting := cl.BufferedFetchBytes() + cl.BufferedFetchRecords()*recordOverhead
 	if d.used.Load() >= decompressedBytes && waiting < decompressedBytes/2 {

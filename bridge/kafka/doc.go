@@ -10,25 +10,27 @@
 //
 // # Messages to Kafka
 //
-// Messages that match a rule wait in the bridge's session until Kafka has acknowledged them.
-// The session is stored and replicated like those of clients. While Kafka is unreachable, its
-// queue grows up to the broker's Limits.QueuedMessages and QueuedBytes, and then holds the
-// publishers back. The bridge reconnects by itself.
+// Messages that match a rule wait in the bridge's session until Kafka has acknowledged them. The
+// session is stored and replicated like those of clients. While Kafka is unreachable, its queue
+// grows up to the broker's Limits.QueuedMessages and QueuedBytes, and then applies backpressure to
+// the publishers. The bridge reconnects by itself.
 //
-// Messages of QoS 1 and 2 reach Kafka at least once: they may be sent twice if a node or the
-// bridge fails. Messages of QoS 0 are lost while the bridge is not running.
+// QoS 1 and 2 messages reach Kafka at least once: they may be sent twice if a node or the bridge
+// fails. QoS 0 messages are lost while the bridge is not running.
 //
 // In a cluster, the bridge is active on one node while the others stand by. This keeps the
 // order for each publisher and topic within a partition. With Config.Spread, it is active on
 // all nodes, and the order is kept per node.
 //
 // Each topic has one batch in flight at a time. If Kafka refuses a batch as too large or invalid,
-// the bridge sends it again in smaller ones. Only a record that Kafka refuses alone becomes a dead
-// letter, which the broker keeps and sends again; see docs/bridges.md. So do the records for a
-// topic that Kafka's ACL denies, or that is still missing after five seconds. If the bridge has
-// only that one topic, they wait in their order instead. After all other errors the bridge retries
-// without a limit, and its status has Kafka's error. A batch has no more records than Kafka has
-// last taken in half of Config.Timeout, and batches shrink to the topic's max.message.bytes.
+// the bridge splits it and sends the parts. A record becomes a dead letter only if Kafka refuses it
+// on its own. The broker keeps dead letters and retries them; see docs/bridges.md. Records are also
+// dead-lettered if Kafka's ACL denies their topic, or if the topic is still missing after five
+// seconds. If the bridge has only that one topic, they wait in order instead.
+//
+// After all other errors the bridge retries without a limit, and its status shows Kafka's error. A
+// batch has no more records than Kafka last accepted within half of Config.Timeout, and batches
+// shrink to the topic's max.message.bytes.
 //
 // A record has the time at which its message arrived at the broker, so Kafka's retention counts
 // from then. If the topic refuses that as too old, it gets the time of sending.
@@ -37,10 +39,10 @@
 //
 // With FormatRaw, the value of a record is the payload. The headers are mqtt.topic, mqtt.qos,
 // mqtt.retain (0 or 1), mqtt.client (the publisher's ClientID), mqtt.bridge (the name of the
-// bridge), mqtt.id (32 hexadecimal digits, which are the same in a copy) and, if the message has
-// these properties, mqtt.content-type, mqtt.response-topic, mqtt.correlation-data,
+// bridge), mqtt.id (32 hexadecimal digits, which are the same in a duplicate) and, if the message
+// has these properties, mqtt.content-type, mqtt.response-topic, mqtt.correlation-data,
 // mqtt.payload-format and mqtt.expiry (in seconds). User Properties become headers with their own
-// names. If such a name begins with "mqtt.", it gets the prefix "mqtt.user.".
+// names. If such a name starts with "mqtt.", it gets the prefix "mqtt.user.".
 //
 // With FormatJSON, the value is a JSON object with the same information; see
 // [document.Message].
@@ -53,24 +55,25 @@
 // partition. Headers with the prefix "mqtt." have the meaning above; all others become User
 // Properties. Records of transactions are published after their commit.
 //
-// A record that the broker will never accept becomes a dead letter. While the broker cannot accept
-// one for now, the records wait in Kafka, and the status says why. After about ten seconds, the
-// node leaves its partitions to the other members of the group, if there are any. It joins again
-// after ten more seconds, but not while it is cut off from its cluster or out of memory. The
-// partitions of a node that is killed move after about ten seconds too.
+// A record that the broker will never accept becomes a dead letter. While the broker is temporarily
+// unable to accept a record, the records wait in Kafka, and the status says why. After about ten
+// seconds, the node leaves its partitions to the other members of the group, if there are any. It
+// joins again after ten more seconds, but not while it is cut off from its cluster or out of
+// memory. The partitions of a node that is killed move after about ten seconds too.
 //
 // Records that Kafka has deleted before they were read count as dropped (expired) when the next
-// record of their partition arrives, and the status has a problem for a minute.
+// record of their partition arrives, and the status reports a problem for a minute.
 //
-// The bridge skips a record only if it would loop, and counts it as dropped (refused): if the
-// bridge has written it, and a rule in Config.Out leads from its new TopicName to the same topic in
-// Kafka; or if it has been through bridges 16 times, which the User Property shoal-hop counts. With
-// Out.NoHeaders a record has no mark, and nothing ends a loop.
+// The bridge skips a record only if it would loop, and counts it as dropped (refused). That is the
+// case if the bridge wrote the record itself and a rule in Config.Out leads from its new TopicName
+// back to the same Kafka topic. It is also the case if the record has crossed bridges 16 times, as
+// counted in the User Property shoal-hop. With Out.NoHeaders a record carries no such mark, so
+// loops are not detected.
 //
-// A new group commits its start when it joins, so it also gets the records that are written while
-// the bridge is stopped, and all records of partitions that are added later. A topic that is
-// created, or created again, while the bridge runs is read from its start. One that is created
-// while the bridge is stopped is read from its end, unless In.FromStart is set.
+// A new group commits its starting offsets when it joins, so it also gets the records that are
+// written while the bridge is stopped, and all records of partitions that are added later. A topic
+// that is created, or created again, while the bridge runs is read from its start. One that is
+// created while the bridge is stopped is read from its end, unless In.FromStart is set.
 //
 // The metric shoal_bridge_lag counts the records that wait in Kafka. Each node reports the lag of
 // the whole group, so take the maximum and not the sum. While Kafka is unreachable, it keeps its
@@ -88,8 +91,9 @@
 // Events.Deliveries adds the events of acknowledged and of dropped messages.
 //
 // If Kafka refuses an event as too large, the bridge sends it without the payload of its message;
-// see [document.Event.Truncated]. A published event is then also kept whole, as a dead letter. With
-// Events.PublishWaits, the broker refuses a message whose event exceeds Limits.MaximumPacketSize.
+// see [document.Event.Truncated]. A published event is then also kept in full as a dead letter.
+// With Events.PublishWaits, the broker refuses a message whose event exceeds
+// Limits.MaximumPacketSize.
 //
 // A record with FormatComqtt has no headers, and its time is the time of sending.
 package kafka

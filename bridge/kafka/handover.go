@@ -26,7 +26,7 @@ const (
 // errHandOver ends a client, which thereby leaves its group.
 var errHandOver = errors.New("this node cannot publish the records, and leaves them to the other nodes for now")
 
-// noteProgress is called when records begin to wait for the broker, and for each that it accepts.
+// noteProgress is called when records start to wait for the broker, and for each that it accepts.
 func (r *reader) noteProgress() { r.waitingSince.Store(new(time.Now())) }
 
 // mustHandOver reports whether records have waited too long, and the group has another member.

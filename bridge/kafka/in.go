@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -15,8 +16,8 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/bridge/internal/delivery"
-	"github.com/shoalmq/shoal/bridge/internal/inbound"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -269,16 +270,21 @@ func (r *reader) message(rec *kgo.Record) shoal.Message {
 		return headerOf(rec.Headers, header)
 	})
 	readHeaders(rec.Headers, &m.Properties)
+	// A record that is read again is then recognised, and an old one keeps its time.
+	key := rec.Topic + "/" + strconv.Itoa(int(rec.Partition)) + "/" +
+		strconv.FormatInt(rec.Offset, 10)
+	m.Properties.UserProperties = session.AppendTime(
+		session.WithKey(m.Properties.UserProperties, key), rec.Timestamp)
 	if headerOf(rec.Headers, headerBridge) != "" {
 		m.Properties.UserProperties = append(m.Properties.UserProperties,
-			packets.UserProperty{Key: inbound.HopProperty, Value: r.h.ClientID()})
+			packets.UserProperty{Key: delivery.HopProperty, Value: r.h.ClientID()})
 	}
 	return m
 }
 
-func (r *reader) origin(rec *kgo.Record) inbound.Origin {
+func (r *reader) origin(rec *kgo.Record) delivery.Origin {
 	tenant, _ := shoal.SplitTenant(r.topic.fixedPrefix(rec.Topic))
-	return inbound.Origin{Tenant: tenant, Place: func() string {
+	return delivery.Origin{Tenant: tenant, Place: func() string {
 		return fmt.Sprintf("topic %s, partition %d, offset %d", rec.Topic, rec.Partition, rec.Offset)
 	}}
 }

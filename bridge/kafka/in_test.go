@@ -94,7 +94,8 @@ func streamProcessor(t *testing.T, brokers []string) {
 	require.EqualValues(t, 40, b.Bridges()[0].Published)
 }
 
-// The program publishes again what comes from Kafka, as a message rule could.
+// The application publishes again what comes from Kafka, as a message rule
+// could.
 func realLoop(t *testing.T, brokers []string) {
 	createTopic(t, open(t, brokers), "loop")
 	b := bridgetest.Start(t, kafka.New(kafka.Config{
@@ -132,7 +133,7 @@ func loopOfTwoBridges(t *testing.T, brokers []string) {
 	})
 }
 
-// The group begins at the end of a topic, but not at the end of the topic that replaces it.
+// The group starts at the end of a topic, but not at the end of the topic that replaces it.
 func createdAgain(t *testing.T, brokers []string) {
 	const topic = "again"
 	admin := open(t, brokers)
@@ -240,8 +241,8 @@ func TestRecordsCannotChooseATenant(t *testing.T) {
 		"$shoal/tenant/${key}/cmd":        "must not choose the tenant",
 		"$shoal/tenant/acme${header:a}/x": "must not choose the tenant",
 		"$shoal/${key}":                   "must not choose the tenant",
-		"$SYS/${key}":                     "begin with $",
-		"$shoal/tenant/acme/$SYS/${key}":  "begin with $",
+		"$SYS/${key}":                     "start with $",
+		"$shoal/tenant/acme/$SYS/${key}":  "start with $",
 	} {
 		_, err := shoal.New(shoal.WithMemoryOnly(), shoal.WithAnonymous(), shoal.WithBridge(kafka.New(kafka.Config{
 			Brokers: []string{"127.0.0.1:1"}, In: []kafka.In{{Topics: []string{"a"}, Group: "g", Topic: template}},

@@ -34,7 +34,7 @@ type far struct {
 	recs []*kgo.Record
 }
 
-// open connects to Kafka and reads topics from their beginning.
+// open connects to Kafka and reads topics from their start.
 func open(t testing.TB, brokers []string, topics ...string) *far {
 	t.Helper()
 	cl, err := kgo.NewClient(kgo.SeedBrokers(brokers...), kgo.ConsumeTopics(topics...),
@@ -225,10 +225,13 @@ func TestRulesAndHeaders(t *testing.T) {
 		"mqtt.response-topic=r mqtt.correlation-data=\x01\xff mqtt.payload-format=1 mqtt.expiry=60 a=1 mqtt.user.mqtt.qos=odd a=2", headers(raw))
 	require.Empty(t, text.Headers)
 	require.Nil(t, text.Key)
+	written := time.Now().Add(-time.Hour)
 	var m document.Message
 	require.NoError(t, json.Unmarshal(text.Value, &m))
 	require.NotEmpty(t, m.Time)
-	m.Time = ""
+	require.Equal(t, header(raw, "mqtt.id"), m.ID)
+	require.Equal(t, m.Time, m.Created.Format(time.RFC3339Nano))
+	m.Time, m.ID, m.Created = "", "", time.Time{}
 	format := byte(1)
 	expiry := uint32(60)
 	require.Equal(t, document.Message{
@@ -261,14 +264,18 @@ func TestRulesAndHeaders(t *testing.T) {
 				Value: []byte("$shoal/bridge/k/event"),
 			}},
 		},
-		&kgo.Record{Topic: "back", Value: []byte("21"), Headers: others})
+		&kgo.Record{Topic: "back", Value: []byte("21"), Headers: others, Timestamp: written})
 	back, err := sub.Next(t.Context())
 	require.NoError(t, err)
 	require.Equal(t, "21", string(back.Payload))
 	require.Equal(t, packets.QoS(2), back.QoS)
 	require.True(t, back.Retain)
 	hop := packets.UserProperty{Key: "shoal-hop", Value: "$shoal/bridge/k"}
-	require.Equal(t, append(p.Properties.UserProperties, hop), back.Properties.UserProperties)
+	key := back.Properties.UserProperties[len(p.Properties.UserProperties)]
+	require.Regexp(t, `^shoal-key back/\d+/\d+$`, key.Key+" "+key.Value)
+	at := packets.UserProperty{Key: "shoal-time", Value: fmt.Sprint(back.Created().UnixMilli())}
+	require.Equal(t, append(p.Properties.UserProperties, key, at, hop), back.Properties.UserProperties)
+	require.Equal(t, written.UnixMilli(), back.Created().UnixMilli())
 	require.Equal(t, p.Properties.CorrelationData, back.Properties.CorrelationData)
 	require.Equal(t, p.Properties.ContentType, back.Properties.ContentType)
 	require.Equal(t, p.Properties.ResponseTopic, back.Properties.ResponseTopic)

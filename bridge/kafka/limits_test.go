@@ -136,7 +136,7 @@ func recreatedTopic(t *testing.T, brokers []string) {
 	bridgetest.Eventually(t, "its record is read", func() bool { return b.Bridges()[0].Published > 0 })
 }
 
-// A new group omits old records. It gets all that are written after its first start, also while the
+// A new group omits old records. It gets all that are written after its first start, even while the
 // bridge is stopped, and also in new partitions.
 func startOfGroup(t *testing.T, brokers []string) {
 	const topic, group = "commands", "new-group"

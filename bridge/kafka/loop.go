@@ -4,7 +4,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/bridge/internal/inbound"
+	"github.com/shoalmq/shoal/bridge/internal/delivery"
 )
 
 // The name of a bridge in a record does not prove a loop, because stream processors copy the
@@ -15,7 +15,7 @@ import (
 // counts alike.
 const maxHops = 16
 
-// loops reports whether a record, of which m is the message, goes round in a circle.
+// loops reports whether a record, of which m is the message, goes round in a loop.
 func (r *reader) loops(rec *kgo.Record, m *shoal.Message) bool {
 	writer := headerOf(rec.Headers, headerBridge)
 	if writer == "" {
@@ -23,7 +23,7 @@ func (r *reader) loops(rec *kgo.Record, m *shoal.Message) bool {
 	}
 	hops := 0
 	for _, u := range m.Properties.UserProperties {
-		if u.Key == inbound.HopProperty {
+		if u.Key == delivery.HopProperty {
 			hops++
 		}
 	}

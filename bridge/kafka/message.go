@@ -32,6 +32,7 @@ const (
 	headerQoS         = "mqtt.qos"
 	headerRetain      = "mqtt.retain"
 	headerClient      = "mqtt.client"
+	headerUserName    = "mqtt.user-name"
 	headerBridge      = "mqtt.bridge"
 	headerID          = "mqtt.id"
 	headerContentType = "mqtt.content-type"
@@ -44,7 +45,7 @@ const (
 // headersOf returns the headers of the record for a message.
 func headersOf(m *shoal.Message, bridge string) []kgo.RecordHeader {
 	p := &m.Properties
-	list := make([]kgo.RecordHeader, 0, 6+len(p.UserProperties))
+	list := make([]kgo.RecordHeader, 0, 7+len(p.UserProperties))
 	add := func(name, value string) {
 		list = append(list, kgo.RecordHeader{Key: name, Value: []byte(value)})
 	}
@@ -57,6 +58,9 @@ func headersOf(m *shoal.Message, bridge string) []kgo.RecordHeader {
 	add(headerRetain, retain)
 	if m.Publisher != "" {
 		add(headerClient, m.Publisher)
+	}
+	if m.User != "" {
+		add(headerUserName, m.User)
 	}
 	add(headerBridge, bridge)
 	list = append(list, idHeader(m))

@@ -12,8 +12,9 @@ import (
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 )
 
-// Messages for a topic that Kafka does not have, and may not create, are set aside. Otherwise they
-// would fill the bridge. They arrive when the topic does, and make no second record in another.
+// Messages for a topic that Kafka does not have, and may not create, are dead-lettered. Otherwise
+// they would fill the bridge. They arrive when the topic does, and make no second record in
+// another.
 func TestMissingTopic(t *testing.T) {
 	longtest.Only(t, "the client waits some seconds for the topic")
 	t.Parallel()

@@ -16,7 +16,6 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/bridge/document"
-	"github.com/shoalmq/shoal/bridge/internal/deadletter"
 	"github.com/shoalmq/shoal/bridge/internal/delivery"
 )
 
@@ -256,7 +255,7 @@ func (o *outgoing) send(ctx context.Context, m *shoal.Message, recs []*record) {
 			return
 		}
 		if first := refused.Load(); first != nil {
-			deadletter.SetAside(ctx, o.h, deadletter.TopicOf(o.h.Name()), m, *first)
+			delivery.DeadLetter(ctx, o.h, delivery.LetterTopic(o.h.Name()), m, *first)
 		} else {
 			m.Acknowledge()
 		}

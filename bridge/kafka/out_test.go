@@ -80,15 +80,15 @@ func TestDeniedTopicBesideAnother(t *testing.T) {
 	deniedBesideAnother(t, brokers, refuseWrites(c, "beside.denied", kerr.TopicAuthorizationFailed))
 }
 
-// tooFewReplicas needs the topic "replicas", which takes no records until mend.
-func tooFewReplicas(t *testing.T, brokers []string, mend func()) {
+// tooFewReplicas needs the topic "replicas", which takes no records until fix.
+func tooFewReplicas(t *testing.T, brokers []string, fix func()) {
 	b := bridgetest.Start(t, kafka.New(kafka.Config{
 		Brokers: brokers, Timeout: time.Second,
 		Out: []kafka.Out{{Filters: []string{"a"}, Topic: "replicas"}},
 	}))
 	publish(t, b, "a", 10)
 	awaitProblem(t, b, "overdue", "too few replicas", `"replicas"`)
-	mend()
+	fix()
 	require.Len(t, open(t, brokers, "replicas").await(t, 10), 10)
 	awaitProblem(t, b)
 }

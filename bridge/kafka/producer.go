@@ -74,8 +74,8 @@ type queue struct {
 	busy    bool // a writer is running, or has stopped the bridge
 
 	maxBytes int // of a batch; it is halved when Kafka finds a batch too large
-	// maxRecords is halved to find an invalid record. It begins with 1, because the library
-	// queues records for a topic that it does not know yet where OnBrokerRead has no effect.
+	// maxRecords is halved to find an invalid record. It starts with 1, because the library queues
+	// records for a topic that it does not know yet where OnBrokerRead has no effect.
 	maxRecords  int
 	deniedUntil time.Time
 	denial      error // the answer that has set deniedUntil
@@ -372,7 +372,7 @@ var recordErrors = []error{
 }
 
 // inTime returns how many records Kafka is sure to take within half of the timeout, if n of them
-// took some time. The library would repeat a batch that is too slow for ever, without splitting it.
+// took some time. The library would repeat a batch that is too slow forever, without splitting it.
 func (p *producer) inTime(n int, took time.Duration) int {
 	fit := float64(n) * float64(p.cfg.Timeout/2) / float64(max(took, 1))
 	return int(min(max(fit, 1), 1<<16))

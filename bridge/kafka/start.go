@@ -12,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// A group that begins with new records must commit where it begins. Otherwise it would begin at the
+// A group that starts with new records must commit where it starts. Otherwise it would start at the
 // end again after a restart, and miss what was written in between.
 
 // startMark is the metadata of all commits. It says that the start of the topic was committed, so
@@ -32,7 +32,7 @@ func marked(ctx context.Context) context.Context {
 }
 
 // starts has the ends that the topics of a rule had when the bridge first saw them. A new group
-// begins there. All methods may be called concurrently.
+// starts there. All methods may be called concurrently.
 type starts struct {
 	mu    sync.Mutex
 	first map[string]topicState
@@ -59,7 +59,7 @@ func (s *starts) observe(ctx context.Context, cl *kgo.Client, topics []string,
 	return ends, nil
 }
 
-// of returns where a new group begins in a topic. It returns nil, which stands for the oldest
+// of returns where a new group starts in a topic. It returns nil, which stands for the oldest
 // record, if the topic was created after the bridge first asked for it.
 func (s *starts) of(topic string, id topicID) map[int32]int64 {
 	s.mu.Lock()
@@ -71,8 +71,8 @@ func (s *starts) of(topic string, id topicID) map[int32]int64 {
 }
 
 // commitStart is called when partitions are assigned. For topics that are new to the group, it
-// commits their starts, and changes assigned to begin there. Other
-// partitions without an offset are younger than the group, and are read from their start.
+// commits their starts, and changes assigned to start there. Other partitions without an offset are
+// younger than the group, and are read from their start.
 func commitStart(ctx context.Context, cl *kgo.Client, group string, starts *starts,
 	assigned map[string]map[int32]kgo.Offset,
 ) error {
@@ -98,8 +98,8 @@ func commitStart(ctx context.Context, cl *kgo.Client, group string, starts *star
 			return fmt.Errorf("the end of the topic %q cannot be read: %w", topic, err)
 		}
 		end := starts.of(topic, now[topic].id)
-		// All partitions are committed, also those of other members, which may fail before they
-		// do so.
+		// All partitions are committed, including those of other members, which may fail before
+		// they do so.
 		start := make(map[int32]kgo.EpochOffset)
 		for p := range partitions {
 			start[p] = kgo.EpochOffset{Epoch: -1}

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/bridge/internal/inbound"
+	"github.com/shoalmq/shoal/bridge/internal/delivery"
 )
 
 // template is a text with placeholders for values of a message or a record.
@@ -67,8 +67,8 @@ func (t template) fill(value func(name string) string) string {
 	return b.String()
 }
 
-// fixedPrefix returns the beginning of an In template up to the first value that a record's
-// producer chooses. topic is the topic in Kafka, which is one of those in the configuration.
+// fixedPrefix returns the start of an In template up to the first value that a record's producer
+// chooses. topic is the topic in Kafka, which is one of those in the configuration.
 func (t template) fixedPrefix(topic string) string {
 	n := slices.IndexFunc(t, func(p part) bool { return p.name != "" && p.name != "topic" })
 	if n >= 0 {
@@ -89,7 +89,7 @@ func (t template) checkReserved() error {
 	if tenant == "" && strings.HasPrefix(prefix, "$shoal/") && prefix != sample {
 		return errors.New("a key or a header must not choose the tenant; name one, as in $shoal/tenant/acme/${key}")
 	}
-	return inbound.CheckTopic(sample, tenant)
+	return delivery.CheckInboundTopic(sample, tenant)
 }
 
 // level returns the n-th level of a TopicName, starting with 1, or "" if there is none.

@@ -32,7 +32,7 @@ type uplink struct {
 
 	down atomic.Bool
 	// stallOnce makes the connection swallow all that the bridge writes from its next PUBREL on.
-	// stalled says that this has begun.
+	// stalled says that this has started.
 	stallOnce, stalled atomic.Bool
 }
 

@@ -29,7 +29,7 @@ func BenchmarkToMosquitto(b *testing.B) {
 }
 
 // BenchmarkFromMosquitto sends messages from a client of mosquitto to one subscription of the
-// program. The client has at most 1,000 unacknowledged messages.
+// application. The client has at most 1,000 unacknowledged messages.
 func BenchmarkFromMosquitto(b *testing.B) {
 	addr := testservers.Mosquitto(b, "max_queued_messages 0", "max_inflight_messages 1000").Addr()
 	sb := bridgetest.Start(b, benchmarked(addr), bridgetest.Wide())
@@ -48,7 +48,7 @@ func BenchmarkFromMosquitto(b *testing.B) {
 		p := &packets.Publish{TopicName: "in/1", QoS: 1, Payload: make([]byte, 100)}
 		for range b.N {
 			window <- struct{}{}
-			far.c.Publish(session.NewMessage(p, "", time.Now().UnixNano()), 1, false,
+			far.c.Publish(session.NewMessage(p, time.Now().UnixNano()), 1, false,
 				func(session.Why, packets.ReasonCode) { <-window })
 		}
 	}()

@@ -15,6 +15,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/bridge/bridgetest"
 	"github.com/shoalmq/shoal/bridge/mqtt"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -78,6 +79,7 @@ func TestCoveredRulesAmongManyAreLeftOut(t *testing.T) {
 // A handler that is slower than the other broker gets all messages in order, although its full
 // queue refuses some on each connection. Growing pauses between these would take minutes.
 func TestInboundToAFullQueue(t *testing.T) {
+	longtest.Only(t, "it waits for retries in real time")
 	t.Parallel()
 	const messages = 600
 	a := startAnother(t)

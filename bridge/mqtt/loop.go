@@ -5,14 +5,14 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/shoalmq/shoal/bridge/internal/inbound"
+	"github.com/shoalmq/shoal/bridge/internal/delivery"
 	"github.com/shoalmq/shoal/packets"
 )
 
 // marks are the values of the hop property that one bridge writes and recognises.
 type marks struct {
 	out, in string
-	// clientID begins the outgoing marks of earlier runs. It is empty if Config.Via is set, because
+	// clientID starts the outgoing marks of earlier runs. It is empty if Config.Via is set, because
 	// the marks are then the same in each run.
 	clientID string
 }
@@ -47,20 +47,19 @@ func (k *marks) wasHere(p *packets.Properties) bool {
 
 func hasMark(p *packets.Properties, matches func(mark string) bool) bool {
 	return slices.ContainsFunc(p.UserProperties, func(u packets.UserProperty) bool {
-		return u.Key == inbound.HopProperty && matches(u.Value)
+		return u.Key == delivery.HopProperty && matches(u.Value)
 	})
 }
 
-// addMark appends a mark. It copies the list, which other recipients of the message may share.
-func addMark(p *packets.Properties, mark string) {
-	p.UserProperties = append(slices.Clip(p.UserProperties),
-		packets.UserProperty{Key: inbound.HopProperty, Value: mark})
+// hop returns the User Property for a mark.
+func hop(mark string) packets.UserProperty {
+	return packets.UserProperty{Key: delivery.HopProperty, Value: mark}
 }
 
 // hops returns how many bridges a message has crossed.
 func hops(p *packets.Properties) (n int) {
 	for _, u := range p.UserProperties {
-		if u.Key == inbound.HopProperty {
+		if u.Key == delivery.HopProperty {
 			n++
 		}
 	}
@@ -70,7 +69,7 @@ func hops(p *packets.Properties) (n int) {
 // warnOfLoop logs the first message that is dropped because it loops.
 func (c *crossing) warnOfLoop(topic string) {
 	if !c.warnedOfLoop.Swap(true) {
-		c.h.Logger().Warn("bridges form a circle, so subscribers get copies; a message that comes "+
+		c.h.Logger().Warn("bridges form a loop, so subscribers get copies; a message that comes "+
 			"round again is dropped, and counted as refused; this is logged only once", "topic", topic)
 	}
 }

@@ -46,8 +46,8 @@ func connectBrokers(t *testing.T, n int, via func(broker int) string, links ...l
 
 func noVia(int) string { return "" }
 
-// A message goes round a circle once in each direction in which the bridges lead. It reaches each
-// broker once on each way, and ends at the broker where it began.
+// A message goes round a loop once in each direction in which the bridges lead. It reaches each
+// broker once on each way, and ends at the broker where it started.
 func TestMessageStopsInACircle(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {

@@ -17,6 +17,7 @@ import (
 	"github.com/shoalmq/shoal/bridge/bridgetest"
 	"github.com/shoalmq/shoal/bridge/mqtt"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
+	"github.com/shoalmq/shoal/internal/testkit/testports"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
 	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 	"github.com/shoalmq/shoal/packets"
@@ -119,7 +120,7 @@ func TestRetainedMessageWhileMosquittoIsDown(t *testing.T) {
 	retain(t, near, 0, "value", "old")
 	w.await(t, 1)
 	far.Stop()
-	// A message of QoS 0 is lost if the bridge writes it to a connection that it takes for alive.
+	// A QoS 0 message is lost if the bridge writes it to a connection that it takes for alive.
 	bridgetest.Eventually(t, "the bridge notices", func() bool { return near.Bridges()[0].Problem != "" })
 	retain(t, near, 0, "value", "new")
 	sub, err := near.Subscribe(t.Context(), []string{"value"}, shoal.SubscribeOptions{})
@@ -152,4 +153,34 @@ func TestInboundFromMosquitto(t *testing.T) {
 		s.Back = func(testing.TB) { m.Start() }
 		return s
 	})
+}
+
+func TestWebSocketToMosquitto(t *testing.T) {
+	t.Parallel()
+	port := testports.Reserve(t, 1)[0]
+	m := testservers.Mosquitto(t, fmt.Sprintf("listener %d 127.0.0.1", port), "protocol websockets",
+		"socket_domain ipv4")
+	far := contract(t, m.Addr(), packets.V5)
+	b := bridgetest.Start(t, mqtt.New(mqtt.Config{
+		Addresses: []string{fmt.Sprint("ws://127.0.0.1:", port)}, ClientID: "bridge",
+		Out: []mqtt.Rule{{Filter: "out/#", RemotePrefix: "site/"}},
+	}))
+	want := append(counting(0, 100), strings.Repeat("x", 100_000))
+	post(t, b, 1, "out/1", want...)
+	bridgetest.Eventually(t, "all have crossed", func() bool { return len(far.Arrived(t)) >= len(want) })
+	require.Equal(t, want, far.Arrived(t))
+}
+
+func TestRetainedMessagesReturnToMosquitto(t *testing.T) {
+	t.Parallel()
+	far := testservers.DefaultMosquitto(t) // it stores nothing
+	near := bridgetest.Start(t, mqtt.New(mqtt.Config{
+		Addresses: []string{"mqtt://" + far.Addr()}, ClientID: "bridge", Version: packets.V311,
+		Out: everything,
+	}))
+	retain(t, near, 1, "value", "kept")
+	bridgetest.Eventually(t, "it has crossed", func() bool { return near.Bridges()[0].Queued == 0 })
+	far.Stop()
+	far.Start()
+	require.Equal(t, "kept", string(join(t, far.Addr(), "observer", "value").await(t, 1)[0].Payload))
 }

@@ -91,7 +91,7 @@ func (w *there) await(t testing.TB, n int) []*packets.Publish {
 func (w *there) publish(t testing.TB, p *packets.Publish) {
 	t.Helper()
 	done := make(chan session.Why, 1)
-	w.c.Publish(session.NewMessage(p, "", time.Now().UnixNano()), p.QoS, p.Retain,
+	w.c.Publish(session.NewMessage(p, time.Now().UnixNano()), p.QoS, p.Retain,
 		func(why session.Why, _ packets.ReasonCode) { done <- why })
 	require.Equal(t, session.Acknowledged, <-done)
 }
@@ -265,7 +265,9 @@ func messagesKeepWhatTheyHave(t *testing.T, addr string) {
 	require.Equal(t, "x/y/1 out", p.TopicName+" "+string(p.Payload))
 	require.True(t, p.Retain)
 	require.Equal(t, packets.QoS(2), p.QoS)
-	check(&p.Properties, packets.UserProperty{Key: "shoal-hop", Value: "here"})
+	key, at := p.Properties.UserProperties[2], p.Properties.UserProperties[3]
+	require.Equal(t, "shoal-key shoal-time", key.Key+" "+at.Key)
+	check(&p.Properties, key, at, packets.UserProperty{Key: "shoal-hop", Value: "here"})
 	m, err := sub.Next(t.Context()) // its own copy
 	require.NoError(t, err)
 	require.Equal(t, "out", string(m.Payload))

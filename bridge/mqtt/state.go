@@ -28,7 +28,7 @@ func (c *crossing) tellRemotely() {
 	})
 }
 
-// tellLocally publishes the state to Config.LocalStateTopic, also while the bridge stops.
+// tellLocally publishes the state to Config.LocalStateTopic, even while the bridge stops.
 func (c *crossing) tellLocally(state string) {
 	topic := c.b.cfg.LocalStateTopic
 	if topic == "" {

@@ -12,7 +12,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/shoalmq/shoal/bridge/internal/deadletter"
+	"github.com/shoalmq/shoal/bridge/internal/delivery"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -31,18 +31,19 @@ type Config struct {
 	// writes only what rules give it.
 	Filters []string
 	// AllTenants applies the Filters within each tenant too, and makes "#" their default. The table
-	// gets the column tenant, which is NULL for a message without one. Columns and expressions have
-	// the topic and the ClientID as the tenant's clients know them.
+	// gets the column tenant, which is NULL for a message without a tenant. Columns and expressions
+	// have the topic and the ClientID as the tenant's clients know them.
 	AllTenants bool
 	// Table is the name of the table, with a schema and a dot in front if it needs one. Its case
 	// matters. The bridge creates it if it does not exist, unless there is one whose name differs
 	// only in case. Default "mqtt_messages".
 	Table string
 	// Columns are written in addition to the standard columns: time, topic, client_id, qos, retain,
-	// payload, properties and id. A column with one of these names replaces the standard one. If
-	// the table exists, the bridge fills only the standard columns that the table has, and time,
-	// retain and id only if their types fit. It adds each of these Columns that the table lacks,
-	// or logs the statement for that if the user may not.
+	// payload, properties, id, user_name and created. A column with one of these names replaces the
+	// standard one. If the table exists, the bridge fills only the standard columns that the table
+	// has, and time, retain and the last three only if their types fit. It adds each of these
+	// Columns that the table lacks, or logs the statement for that if the database user lacks the
+	// permission.
 	//
 	// The column time is the arrival of the message, which restarts and backups keep. A message
 	// becomes a dead letter if real or double precision would change a digit before the point, or
@@ -53,7 +54,7 @@ type Config struct {
 	DeadLetterTopic string
 
 	// Batch and BatchBytes are the maximum number of rows in a transaction, and the size of their
-	// payloads at which it takes no more. Defaults 2,000 and 4 MiB.
+	// payloads at which a transaction is closed to further rows. Defaults 2,000 and 4 MiB.
 	Batch, BatchBytes int
 	// Linger is how long a batch waits for more messages. Default 20 ms; it does not wait if
 	// Linger is negative.
@@ -63,6 +64,10 @@ type Config struct {
 	QueuedBytes int
 	// Timeout is the maximum duration of a transaction, and of connecting. Default 30 s.
 	Timeout time.Duration
+	// DedupWindow is how long the bridge remembers which messages it has written. A duplicate that
+	// arrives later becomes a second row. Default 8 days, so that a site can repeat its last
+	// messages after an outage of a week.
+	DedupWindow time.Duration
 }
 
 // Column is a column whose values come from an expression.
@@ -77,10 +82,11 @@ type Column struct {
 
 func (c *Config) setDefaults() {
 	c.Name, c.Table = cmp.Or(c.Name, "postgres"), cmp.Or(c.Table, "mqtt_messages")
-	c.DeadLetterTopic = cmp.Or(c.DeadLetterTopic, deadletter.TopicOf(c.Name))
+	c.DeadLetterTopic = cmp.Or(c.DeadLetterTopic, delivery.LetterTopic(c.Name))
 	c.Batch, c.BatchBytes = cmp.Or(c.Batch, 2000), cmp.Or(c.BatchBytes, 4<<20)
 	c.Linger, c.Timeout = cmp.Or(c.Linger, 20*time.Millisecond), cmp.Or(c.Timeout, 30*time.Second)
 	c.QueuedBytes = cmp.Or(c.QueuedBytes, 1<<30)
+	c.DedupWindow = cmp.Or(c.DedupWindow, 8*24*time.Hour)
 	if c.AllTenants && len(c.Filters) == 0 {
 		c.Filters = []string{"#"}
 	}
@@ -131,11 +137,14 @@ func (c *Config) validate() error {
 			wrong("Filters: %q: %w", f, err)
 		}
 	}
-	if err := deadletter.CheckTopic(c.DeadLetterTopic); err != nil {
+	if err := delivery.CheckLetterTopic(c.DeadLetterTopic); err != nil {
 		wrong("DeadLetterTopic: %q: %w", c.DeadLetterTopic, err)
 	}
 	if c.Batch < 0 || c.Batch > maxBatch {
 		wrong("Batch is %d; it must be from 1 to %d", c.Batch, maxBatch)
+	}
+	if c.DedupWindow < 0 {
+		wrong("DedupWindow is %v; it must not be negative", c.DedupWindow)
 	}
 	if c.BatchBytes < 0 || c.QueuedBytes < 0 || c.Timeout < 0 {
 		wrong("BatchBytes %d, QueuedBytes %d and Timeout %v must not be negative", c.BatchBytes,
@@ -170,8 +179,6 @@ func (c *Config) connection() (*pgx.ConnConfig, error) {
 // verifying returns a copy of c that verifies the certificate of the host.
 func verifying(c *tls.Config, host string) *tls.Config {
 	c = c.Clone()
-	if c.ServerName == "" {
-		c.ServerName = host
-	}
+	c.ServerName = cmp.Or(c.ServerName, host)
 	return c
 }

@@ -10,5 +10,7 @@ import (
 
 // Prune deletes the old keys of a bridge, as it does itself after some minutes.
 func Prune(ctx context.Context, conn *pgx.Conn, bridge string) error {
-	return (&keys{name: keysName, bridge: bridge}).prune(ctx, conn)
+	var cfg Config
+	cfg.setDefaults()
+	return (&keys{name: keysName, bridge: bridge, window: cfg.DedupWindow}).prune(ctx, conn)
 }

@@ -14,6 +14,8 @@ import (
 
 // The table of keys says which messages a bridge has written. The IDs of messages that follow each
 // other differ only in their last bits, so one row has a block of 64 IDs, with a bit for each.
+// The ID of a message with a key is a hash, and so has a row of its own.
+//
 // Writing a block locks its row. So if a node that has lost the session still writes a batch, and
 // its successor writes it too, one waits for the other and then finds the bits set.
 
@@ -36,7 +38,8 @@ CREATE INDEX IF NOT EXISTS shoal_keys_time ON %[1]s (bridge, time)`
 SELECT block, earlier FROM claimed WHERE earlier <> 0`
 
 	pruneKeys = `DELETE FROM %[1]s WHERE bridge = $1 AND block = ANY (ARRAY(
-	SELECT block FROM %[1]s WHERE bridge = $1 AND time < now() - interval '25 hours' LIMIT %[2]d))`
+	SELECT block FROM %[1]s WHERE bridge = $1
+		AND time < now() - interval '1 hour' - make_interval(secs => $2) LIMIT %[2]d))`
 )
 
 const (
@@ -50,14 +53,15 @@ const (
 type keys struct {
 	name   string // quoted
 	bridge string
-	due    time.Time // of the next deletion
+	window time.Duration // see Config.DedupWindow
+	due    time.Time     // of the next deletion
 }
 
 // prepare creates the table if it does not exist, in the schema of the table of messages.
-func (k *keys) prepare(ctx context.Context, conn *pgx.Conn, of pgx.Identifier, bridge string,
-) error {
+func (k *keys) prepare(ctx context.Context, conn *pgx.Conn, cfg *Config) error {
+	of := cfg.table()
 	k.name = quote(append(slices.Clone(of[:len(of)-1]), keysName)...)
-	k.bridge = bridge
+	k.bridge, k.window = cfg.Name, cfg.DedupWindow
 	k.due = time.Now().Add(pruneInterval)
 	return createUnlessExists(ctx, conn, k.name, fmt.Sprintf(createKeys, k.name))
 }
@@ -107,9 +111,11 @@ func (k *keys) claim(ctx context.Context, conn *pgx.Conn, rows []row, isNew func
 
 func (k *keys) isDue() bool { return !time.Now().Before(k.due) }
 
-// prune deletes some of the keys that are older than a day. If there are more, it stays due.
+// prune deletes some of the keys that are older than the window, and the hour by which claimKeys
+// lets their time lag. If there are more, it stays due.
 func (k *keys) prune(ctx context.Context, conn *pgx.Conn) error {
-	tag, err := conn.Exec(ctx, fmt.Sprintf(pruneKeys, k.name, pruneRows), k.bridge)
+	tag, err := conn.Exec(ctx, fmt.Sprintf(pruneKeys, k.name, pruneRows), k.bridge,
+		k.window.Seconds())
 	if tag.RowsAffected() < pruneRows {
 		k.due = time.Now().Add(pruneInterval)
 	}

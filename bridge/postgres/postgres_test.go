@@ -4,10 +4,15 @@ package postgres_test
 
 import (
 	"bytes"
+	"context"
+	"crypto/rand"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"log/slog"
 	"os"
+	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -18,10 +23,11 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/bridge/bridgetest"
-	"github.com/shoalmq/shoal/bridge/internal/deadletter"
+	"github.com/shoalmq/shoal/bridge/internal/delivery"
 	"github.com/shoalmq/shoal/bridge/postgres"
 	"github.com/shoalmq/shoal/internal/testkit/leaktest"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
+	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/storage/memory"
@@ -165,6 +171,7 @@ func TestWithServer(t *testing.T) {
 		"Standard": standardColumns, "Expressions": expressions, "Refused": refusedRows,
 		"Repeated": repeatedBatch, "Existing": existingTable, "Privileges": privileges,
 		"Waiting": waitingBeyondTheLimitsOfClients, "Grafana": grafana, "Tenants": allTenants,
+		"Keys": keyedMessages,
 	} {
 		t.Run(name, func(t *testing.T) { run(t, newDatabase(t, s)) })
 	}
@@ -265,7 +272,7 @@ func refusedRows(t *testing.T, d *database) {
 	for range refused {
 		m, err := letters.Next(t.Context())
 		require.NoError(t, err)
-		var l deadletter.Letter
+		var l delivery.Letter
 		require.NoError(t, json.Unmarshal(m.Payload, &l))
 		reasons[string(l.Message.Payload)] = l.Reason
 	}
@@ -313,9 +320,77 @@ func repeatedBatch(t *testing.T, d *database) {
 	awaitWritten(t, b)
 	require.Equal(t, []string{"201 200"}, d.texts(t, counts))
 
-	d.exec(t, "UPDATE shoal_keys SET time = now() - interval '2 days' WHERE block <> (SELECT block FROM shoal_keys LIMIT 1)")
+	d.exec(t, "UPDATE shoal_keys SET time = now() - interval '9 days' WHERE block <> (SELECT block FROM shoal_keys LIMIT 1)")
 	require.NoError(t, d.with(t, func(c *pgx.Conn) error { return postgres.Prune(t.Context(), c, "postgres") }))
 	require.Equal(t, []string{"1"}, d.texts(t, "SELECT count(*)::text FROM shoal_keys"))
+}
+
+// everybody accepts each client under its user name.
+type everybody struct{}
+
+func (everybody) Authenticate(_ context.Context, c *shoal.Credentials) (*shoal.Principal, error) {
+	return &shoal.Principal{Name: c.UserName}, nil
+}
+
+// A message with a key becomes one row, even if its repeat comes after an outage of a week.
+func keyedMessages(t *testing.T, d *database) {
+	b, err := shoal.New(shoal.WithMemoryOnly(), shoal.WithAuthenticator(everybody{}),
+		shoal.WithBridge(postgres.New(d.config())))
+	require.NoError(t, err)
+	require.NoError(t, b.Start(t.Context()))
+	defer bridgetest.Stop(t, b)
+	conn, err := b.Dial(t.Context())
+	require.NoError(t, err)
+	c := mqtttest.New(t, conn, packets.V5)
+	c.Connect(&packets.Connect{ClientID: "dev", UserName: packets.Some("anna")})
+	send := func(keys ...string) {
+		for _, key := range keys {
+			p := &packets.Publish{TopicName: "out/a", Payload: []byte("21"), QoS: 1}
+			p.Properties.UserProperties = []packets.UserProperty{
+				{Key: "shoal-key", Value: key}, {Key: "shoal-time", Value: "2026-05-04T09:30:00Z"},
+			}
+			c.PublishWith(p)
+		}
+		awaitWritten(t, b)
+	}
+	send("1", "1", "2")
+	d.exec(t, "UPDATE shoal_keys SET time = now() - interval '7 days 12 hours'")
+	require.NoError(t, d.with(t, func(c *pgx.Conn) error { return postgres.Prune(t.Context(), c, "postgres") }))
+	send("2")
+	publish(t, b, "out/b", "")
+	awaitWritten(t, b)
+	require.Equal(t, []string{"anna t f", "anna t f", "f t"}, d.texts(t, `SELECT concat_ws(' ', user_name,
+		created = '2026-05-04T09:30:00Z', created = time) FROM mqtt_messages ORDER BY topic`))
+}
+
+// BenchmarkRows writes messages with the broker's own IDs, and with IDs that are derived from keys.
+func BenchmarkRows(b *testing.B) {
+	s := testservers.Postgres(b)
+	for _, kind := range []string{"plain", "key", "key and time"} {
+		b.Run(kind, func(b *testing.B) {
+			d := &database{s, fmt.Sprintf("host=127.0.0.1 port=%d user=postgres", s.Port())}
+			d.exec(b, "DROP TABLE IF EXISTS mqtt_messages, shoal_keys")
+			broker := bridgetest.Start(b, postgres.New(d.config()), bridgetest.Wide())
+			report := bridgetest.Measure(b)
+			for chunk := range slices.Chunk(make([]shoal.Message, b.N), 1000) {
+				for i := range chunk {
+					chunk[i] = shoal.Message{TopicName: "out/a", Payload: make([]byte, 100), QoS: 1}
+					chunk[i].Properties.UserProperties = []packets.UserProperty{
+						{Key: "shoal-key", Value: rand.Text()},
+						{Key: "shoal-time", Value: fmt.Sprint(time.Now().UnixMilli())},
+					}[:map[string]int{"key": 1, "key and time": 2}[kind]]
+				}
+				require.NoError(b, errors.Join(broker.PublishBatch(b.Context(), chunk)...))
+			}
+			for broker.Bridges()[0].Queued > 0 {
+				time.Sleep(time.Millisecond)
+			}
+			report()
+			size, err := strconv.Atoi(d.texts(b, "SELECT pg_total_relation_size('shoal_keys')::text")[0])
+			require.NoError(b, err)
+			b.ReportMetric(float64(size)/float64(b.N), "key-bytes/message")
+		})
+	}
 }
 
 // A table keeps its own columns, gets a configured one, and is created again when it is dropped.

@@ -35,11 +35,7 @@ type column struct {
 var standardColumns = []column{
 	{
 		name: "time", sqlType: "timestamptz NOT NULL", needs: []string{"timestamptz", "timestamp"},
-		value: func(e *encoder, _ *column) error {
-			at := e.m.Time().UTC().Truncate(time.Millisecond)
-			e.data = at.AppendFormat(e.data, time.RFC3339Nano)
-			return nil
-		},
+		value: func(e *encoder, _ *column) error { return e.time(e.m.Time()) },
 	},
 	{name: "topic", sqlType: "text", value: func(e *encoder, c *column) error {
 		return e.bytes(c, []byte(e.m.TopicName))
@@ -70,6 +66,24 @@ var standardColumns = []column{
 		e.data = hex.AppendEncode(e.data, id[:])
 		return nil
 	}},
+	{name: "user_name", sqlType: "text", needs: []string{"text", "varchar"}, value: userName},
+	{
+		name: "created", sqlType: "timestamptz", needs: []string{"timestamptz", "timestamp"},
+		value: func(e *encoder, _ *column) error { return e.time(e.m.Created()) },
+	},
+}
+
+func userName(e *encoder, c *column) error {
+	if e.m.User == "" {
+		return e.value(c, nil)
+	}
+	return e.bytes(c, []byte(e.m.User))
+}
+
+// time appends a time in whole milliseconds.
+func (e *encoder) time(at time.Time) error {
+	e.data = at.UTC().Truncate(time.Millisecond).AppendFormat(e.data, time.RFC3339Nano)
+	return nil
 }
 
 // tenantColumn is that of Config.AllTenants. It is added to a table that lacks it, since the rows
@@ -133,7 +147,7 @@ const (
 	// keptBuffer is the size up to which a buffer is used again.
 	keptBuffer = 16 << 20
 	// maxLine is the size of a row's text above which the bridge refuses it. The server would close
-	// the connection at 1 GiB, so that the batch would be repeated for ever.
+	// the connection at 1 GiB, so that the batch would be repeated forever.
 	maxLine = 600 << 20
 )
 

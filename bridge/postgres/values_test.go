@@ -10,7 +10,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/bridge/bridgetest"
-	"github.com/shoalmq/shoal/bridge/internal/deadletter"
+	"github.com/shoalmq/shoal/bridge/internal/delivery"
 	"github.com/shoalmq/shoal/bridge/postgres"
 )
 
@@ -43,7 +43,7 @@ func exactValues(t *testing.T, d *database) {
 		require.Empty(t, d.texts(t, "SELECT payload::text FROM mqtt_messages"))
 		m, err := letters.Next(t.Context())
 		require.NoError(t, err)
-		var l deadletter.Letter
+		var l delivery.Letter
 		require.NoError(t, json.Unmarshal(m.Payload, &l))
 		require.Contains(t, l.Reason, want)
 	}

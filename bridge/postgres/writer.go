@@ -110,7 +110,7 @@ func (w *writer) connect(ctx context.Context) (err error) {
 	if err != nil || connected {
 		return err
 	}
-	return w.keys.prepare(ctx, w.conn, w.b.cfg.table(), w.h.Name())
+	return w.keys.prepare(ctx, w.conn, &w.b.cfg)
 }
 
 func (w *writer) disconnect(ctx context.Context) {
@@ -122,7 +122,7 @@ func (w *writer) disconnect(ctx context.Context) {
 	}
 }
 
-// begin begins a transaction. Its commit waits for the disk even if the server is set up otherwise.
+// begin starts a transaction. Its commit waits for the disk even if the server is set up otherwise.
 // The timeouts free its locks if this node stands still, so that its successor can write.
 const begin = `BEGIN ISOLATION LEVEL READ COMMITTED;
 	SET LOCAL statement_timeout = %[1]d; SET LOCAL idle_in_transaction_session_timeout = %[1]d;

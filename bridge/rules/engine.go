@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/bridge/internal/deadletter"
+	"github.com/shoalmq/shoal/bridge/internal/delivery"
 	"github.com/shoalmq/shoal/bridge/rules/spec"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
@@ -27,8 +27,8 @@ const sessionID = "$shoal/bridge/" + bridgeName
 
 // Config is the configuration of an [Engine].
 type Config struct {
-	// Rules are the fixed rules, which must be the same on all nodes. One hides a rule in the table
-	// that has its name.
+	// Rules are the fixed rules, which must be the same on all nodes. A fixed rule hides a stored
+	// rule with the same name.
 	Rules []spec.Rule
 	// DeadLetterPrefix, followed by the name of a rule, is the topic for the messages that the rule
 	// cannot handle. Default "$dead-letter/rule/".
@@ -63,12 +63,12 @@ type Engine struct {
 
 // New creates an [Engine] for a broker, which need not have been started. It does no I/O.
 //
-// From now on, the broker lets new clients and the program's messages wait until the rules have
+// From now on, the broker lets new clients and the application's messages wait until the rules have
 // subscribed. That ends after two seconds unless [Engine.Run] has been called.
 func New(b *shoal.Broker, cfg Config) (*Engine, error) {
-	cfg.DeadLetterPrefix = cmp.Or(cfg.DeadLetterPrefix, deadletter.Prefix+"rule/")
+	cfg.DeadLetterPrefix = cmp.Or(cfg.DeadLetterPrefix, delivery.LetterPrefix+"rule/")
 	cfg.QueuedBytes, cfg.Logger = cmp.Or(cfg.QueuedBytes, 1<<30), cmp.Or(cfg.Logger, slog.Default())
-	if err := deadletter.CheckTopic(cfg.DeadLetterPrefix + "name"); err != nil {
+	if err := delivery.CheckLetterTopic(cfg.DeadLetterPrefix + "name"); err != nil {
 		return nil, fmt.Errorf("rules: DeadLetterPrefix %q: %w", cfg.DeadLetterPrefix, err)
 	}
 	e := &Engine{
@@ -112,7 +112,7 @@ func (e *Engine) compileFixed(all []spec.Rule) (map[string]*rule, error) {
 	return fixed, nil
 }
 
-// Run follows the table and runs the rules, until ctx ends or the broker stops. Then it returns.
+// Run watches the table and runs the rules, until ctx ends or the broker stops. Then it returns.
 // Messages for the rules wait in their session while no node runs them. Call it once.
 func (e *Engine) Run(ctx context.Context) {
 	e.hold.Begin()
@@ -154,10 +154,8 @@ func (e *Engine) run(ctx context.Context, _ *shoal.Broker, _ func(error)) error 
 // Ready waits until [Engine.Run] has read the table, and a node has subscribed for the rules. From
 // then on they miss no message.
 func (e *Engine) Ready(ctx context.Context) error {
-	select {
-	case <-e.loaded:
-	case <-ctx.Done():
-		return ctx.Err()
+	if err := syncx.Await(ctx, e.loaded); err != nil {
+		return err
 	}
 	for !e.filters.isEmpty() {
 		if e.filters.isLatest(e.running.Load()) {
@@ -173,7 +171,7 @@ func (e *Engine) Ready(ctx context.Context) error {
 	return nil
 }
 
-// SetRules replaces the fixed rules on this node. If one has a mistake, nothing changes. While the
+// SetRules replaces the fixed rules on this node. If a rule is invalid, nothing changes. While the
 // engine runs, SetRules then waits as [Engine.Ready] does, for up to 5 seconds.
 func (e *Engine) SetRules(ctx context.Context, all []spec.Rule) error {
 	runs, err := e.replaceFixed(ctx, all)

@@ -17,6 +17,7 @@ import (
 	"github.com/shoalmq/shoal/bridge/rules/spec"
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/internal/testkit/alone"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 )
 
 func ruleOfSite(name string, site int) spec.Rule {
@@ -51,7 +52,7 @@ func bytesOfChanges(n *node) int64 {
 	time.Sleep(time.Second) // the start allocates too
 	before := alone.Allocated(n.t)
 	for i := range times {
-		// The name is the beginning of the names of all stored rules.
+		// The name is the start of the names of all stored rules.
 		n.put(republish("stored", fmt.Sprint("new/", i), "out"))
 		n.put(republish("stored", fmt.Sprint("changed/", i), "out"))
 		require.NoError(n.t, n.Delete(n.t.Context(), "stored"))
@@ -61,6 +62,7 @@ func bytesOfChanges(n *node) int64 {
 }
 
 func TestGrowthOfChanges(t *testing.T) {
+	longtest.Only(t, "it makes thousands of changes")
 	if alone.Rerun(t) {
 		return
 	}

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/bridge/internal/deadletter"
+	"github.com/shoalmq/shoal/bridge/internal/delivery"
 	"github.com/shoalmq/shoal/bridge/rules/spec"
 	"github.com/shoalmq/shoal/internal/base/redact"
 	"github.com/shoalmq/shoal/packets"
@@ -18,7 +18,7 @@ import (
 // step that has failed. When it is sent again, only that step is repeated. Its results get the IDs
 // that they would have had, and no rule of the chain runs a second time.
 
-// The steps of a chain that are no actions. They are stored in the keys of dead letters.
+// The steps of a chain that are not actions. They are stored in the keys of dead letters.
 const (
 	allActions = -1 // the rule itself
 	laterRules = -2 // the rules that match the result of the step before
@@ -46,13 +46,13 @@ func (w *worker) refuse(ctx context.Context, j *job, step *chain, m *shoal.Messa
 	if _, resent := m.Refusal(); !resent {
 		r.fail(m.TopicName, refusal.Reason)
 	}
-	return deadletter.Send(w.e.cfg.DeadLetterPrefix+r.Name,
-		deadletter.Letter{Reason: refusal.Reason, Rule: r.Name}, m,
+	return delivery.SendLetter(w.e.cfg.DeadLetterPrefix+r.Name,
+		delivery.Letter{Reason: refusal.Reason, Rule: r.Name}, m,
 		func(letter shoal.Message) error { return w.publish(ctx, j, letter) })
 }
 
 // isLacking reports whether the broker has refused the result of an action for lack of its bridge,
-// or of room for retained messages. Either may come later.
+// or of space for retained messages. Either may come later.
 func isLacking(err error, a *action) bool {
 	e, ok := errors.AsType[*shoal.Error](err)
 	return ok && (e.ReasonCode == packets.QuotaExceeded && a.Retain ||

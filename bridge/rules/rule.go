@@ -10,9 +10,8 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/bridge/internal/deadletter"
+	"github.com/shoalmq/shoal/bridge/internal/delivery"
 	"github.com/shoalmq/shoal/bridge/internal/expression"
-	"github.com/shoalmq/shoal/bridge/internal/inbound"
 	"github.com/shoalmq/shoal/bridge/rules/spec"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
@@ -176,7 +175,7 @@ func (r *rule) apply(in *expression.Input, m *shoal.Message) ([]shoal.Message, e
 		}
 	}
 	made := make([]shoal.Message, len(r.actions))
-	properties := inbound.WithoutBridgeNames(m.Properties.UserProperties)
+	properties := delivery.WithoutBridgeNames(m.Properties.UserProperties)
 	for i := range r.actions {
 		made[i] = *m
 		made[i].Properties.UserProperties = properties
@@ -220,8 +219,8 @@ func (a *action) shape(in *expression.Input, m *shoal.Message) (err error) {
 
 // fail counts a message that the rule cannot handle.
 func (r *rule) fail(topic, reason string) {
-	text := deadletter.Shorten(reason)
-	r.lastError.Store(&failure{text, deadletter.Shorten(topic), time.Now()})
+	text := delivery.Shorten(reason)
+	r.lastError.Store(&failure{text, delivery.Shorten(topic), time.Now()})
 	r.failed.Add(1)
 }
 
@@ -238,7 +237,7 @@ func (r *rule) counters() spec.Counters {
 // try returns what the rule would do with a message.
 func (r *rule) try(m *shoal.Message) spec.Trial {
 	text := func(payload []byte) string {
-		return deadletter.Shorten(string(payload[:min(len(payload), 4096)]))
+		return delivery.Shorten(string(payload[:min(len(payload), 4096)]))
 	}
 	t := spec.Trial{
 		Topic: m.TopicName, Payload: text(m.Payload), Result: spec.NoMatch,
@@ -253,7 +252,7 @@ func (r *rule) try(m *shoal.Message) spec.Trial {
 	t.Result = spec.Skipped
 	if err != nil {
 		t.Result = spec.Failed
-		t.Error = deadletter.Shorten(err.Error())
+		t.Error = delivery.Shorten(err.Error())
 	}
 	for i, out := range made {
 		t.Result = spec.Passed

@@ -21,7 +21,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/bridge/bridgetest"
-	"github.com/shoalmq/shoal/bridge/internal/deadletter"
+	"github.com/shoalmq/shoal/bridge/internal/delivery"
 	"github.com/shoalmq/shoal/bridge/mqtt"
 	"github.com/shoalmq/shoal/bridge/rules"
 	"github.com/shoalmq/shoal/bridge/rules/spec"
@@ -102,7 +102,7 @@ func (n *node) watch(filters ...string) func() []string {
 			if err != nil {
 				return got
 			}
-			var l deadletter.Letter
+			var l delivery.Letter
 			if m.TopicName[0] == '$' && json.Unmarshal(m.Payload, &l) == nil {
 				m.Payload = fmt.Appendf(nil, "%s: %s", l.Message.Payload, l.Reason)
 			}
@@ -201,7 +201,7 @@ func TestAPayloadCannotChooseTheTopic(t *testing.T) {
 			{"t/{json.a}", "a", `{}`, "missing or empty"},
 			{`t/{split(payload, ",")}`, "a", `a,b`, "neither a text"},
 			{`t/{topic + payload}`, "a", `/b`, "cannot be a level"},
-			{"{topic}/x", "$SYS/a", ``, "must not begin a topic with $"},
+			{"{topic}/x", "$SYS/a", ``, "must not start a topic with $"},
 			{"{json}/x", "a", ``, "first level"},
 			{"t{client}/x", "a", ``, "first level"},
 			{"$S{levels[0]}/x", "a", ``, "first level"},
@@ -265,7 +265,7 @@ func (s *sink) Run(ctx context.Context, h *shoal.BridgeHost) error {
 	return sub.Each(ctx, func(m shoal.Message) {
 		s.got <- m
 		if s.letters != "" {
-			_ = deadletter.Send(s.letters, deadletter.Letter{}, &m,
+			_ = delivery.SendLetter(s.letters, delivery.Letter{}, &m,
 				func(m shoal.Message) error { return h.Publish(ctx, m) })
 		}
 		m.Acknowledge()
@@ -488,7 +488,7 @@ func TestBodyOfAWebhook(t *testing.T) {
 	}
 }
 
-// A bridge to MQTT sends what a rule gives it, also if none of its entries matches.
+// A bridge to MQTT sends what a rule gives it, even if none of its entries matches.
 func TestGivingToAnotherBroker(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)

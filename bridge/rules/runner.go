@@ -17,8 +17,8 @@ const (
 	// finishTime is how long a bridge that is stopped waits for that, so that the rules do not run
 	// a second time for these messages.
 	finishTime = 3 * time.Second
-	// A node that stands by passes over all filters whenever it begins to subscribe. So it pauses
-	// for each filter before it begins again, and many changes in a row share one pass.
+	// A node that stands by passes over all filters whenever it starts to subscribe. So it pauses
+	// for each filter before it starts again, and many changes in a row share one pass.
 	pausePerFilter = 50 * time.Microsecond
 	longestPause   = 250 * time.Millisecond
 )
@@ -52,7 +52,7 @@ func (r *runner) Run(ctx context.Context, h *shoal.BridgeHost) error {
 	return g.Wait()
 }
 
-// subscribe waits until this node has the session. It begins again when the rules change, because
+// subscribe waits until this node has the session. It starts again when the rules change, because
 // it would otherwise take the session over with old filters.
 func (r *runner) subscribe(ctx context.Context, h *shoal.BridgeHost,
 ) (*shoal.Subscription, update, error) {
@@ -85,10 +85,8 @@ func (r *runner) subscribe(ctx context.Context, h *shoal.BridgeHost,
 // follow gives the session the changes of the filters that come after u, until ctx ends.
 func (r *runner) follow(ctx context.Context, u update) error {
 	for {
-		select {
-		case <-u.outdated:
-		case <-ctx.Done():
-			return ctx.Err()
+		if err := syncx.Await(ctx, u.outdated); err != nil {
+			return err
 		}
 		u = r.e.filters.takeChanges()
 		if err := inventory.Of(r.e.b).ChangeFilters(ctx, bridgeName, u.add, u.remove); err != nil {

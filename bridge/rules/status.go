@@ -130,10 +130,8 @@ func (e *Engine) awaitRule(ctx context.Context, name string, version uint64) err
 
 // List returns all rules, with the counters of the node that runs them.
 func (e *Engine) List(ctx context.Context) (spec.List, error) {
-	select {
-	case <-e.loaded:
-	case <-ctx.Done():
-		return spec.List{}, ctx.Err()
+	if err := syncx.Await(ctx, e.loaded); err != nil {
+		return spec.List{}, err
 	}
 	if _, err := e.table.Len(ctx); err != nil { // it waits while this node's rules may be old
 		return spec.List{}, err

@@ -174,10 +174,10 @@ func (e *Engine) checkBridges(r *rule) error {
 	return nil
 }
 
-// checkSpaces refuses a filter or a topic that begins or ends with white space. MQTT allows that,
+// checkSpaces refuses a filter or a topic that starts or ends with white space. MQTT allows that,
 // but nobody sees it, and the rule then matches nothing. Rules that are stored or fixed still run.
 func checkSpaces(s spec.Rule) error {
-	const mistake = "%s: %.100q begins or ends with white space; remove that"
+	const mistake = "%s: %.100q starts or ends with white space; remove that"
 	for _, f := range s.Filters {
 		if strings.TrimSpace(f) != f {
 			return invalid{fmt.Errorf(mistake, "filters", f)}

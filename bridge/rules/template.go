@@ -11,7 +11,7 @@ import (
 
 // A rule publishes without the ACL, so a publisher must not be able to choose where. An expression
 // in a topic fills one level or a part of one. The first level, which is the tenant below a mount
-// point and may begin with $, never comes from the contents of a message. Only an expression that
+// point and may start with $, never comes from the contents of a message. Only an expression that
 // reads nothing but the topic, which the ACL has allowed, may give several levels.
 
 // template is the topic of an action.
@@ -23,7 +23,7 @@ type part struct {
 	value *expression.Program // nil for a text
 }
 
-// ownPrefixes begin the topics that have a meaning for the broker.
+// ownPrefixes start the topics that have a meaning for the broker.
 var ownPrefixes = []string{"$shoal/", "$SYS/", "$share/", "$delayed/"}
 
 // tenantsRoot is followed by the name of a tenant. Rules may use these topics.
@@ -110,7 +110,7 @@ func (t template) fill(in *expression.Input) (string, error) {
 				text, err = levelsOf(v, !p.value.ReadsContents())
 			}
 			if err == nil && topic.Len() == 0 && text[0] == '$' {
-				err = errors.New("an expression must not begin a topic with $")
+				err = errors.New("an expression must not start a topic with $")
 			}
 			if err != nil {
 				return "", fmt.Errorf("{%s}: %w", p.text, err)

@@ -8,9 +8,10 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/bridge/internal/deadletter"
+	"github.com/shoalmq/shoal/bridge/internal/delivery"
 	"github.com/shoalmq/shoal/bridge/internal/expression"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/state/session"
 )
 
 // maxMade limits the messages that are made of one message and then go through other rules. No rule
@@ -152,17 +153,26 @@ func (w *worker) send(ctx context.Context, j *job, s *set, m, made *shoal.Messag
 	var err error
 	bridge := by.rule.actions[by.action].Bridge
 	if bridge == "" {
-		err = w.publish(ctx, j, *made)
+		err = w.publish(ctx, j, withOwnKey(*made, by.key()))
 	} else {
 		err = j.await(func() error { return w.h.Forward(ctx, bridge, by.key(), *made, j.done) })
 	}
 	switch {
-	case deadletter.IsFinal(err):
+	case delivery.IsFinal(err):
 		return w.refuse(ctx, j, by, m, fmt.Errorf("actions[%d]: %w", by.action, err))
 	case err != nil || bridge != "":
 		return err
 	}
 	return w.handle(ctx, j, s, made, by)
+}
+
+// withOwnKey replaces the key that a result has from its source, if it has one. All results have
+// the same publisher, so the keys of different clients could collide.
+func withOwnKey(m shoal.Message, action string) shoal.Message {
+	if list := m.Properties.UserProperties; session.HasKey(list) {
+		m.Properties.UserProperties = session.WithKey(list, session.KeyFor(m.ID(), list)+" "+action)
+	}
+	return m
 }
 
 func (w *worker) publish(ctx context.Context, j *job, m shoal.Message) error {

@@ -8,7 +8,6 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/bridge/document"
-	"github.com/shoalmq/shoal/bridge/internal/deadletter"
 	"github.com/shoalmq/shoal/bridge/internal/delivery"
 	"github.com/shoalmq/shoal/internal/base/filterlist"
 )
@@ -137,7 +136,7 @@ func (b *Bridge) Run(ctx context.Context, h *shoal.BridgeHost) error {
 	s := newSender(&b.cfg, h)
 	defer s.close()
 	return delivery.Run(ctx, sub, s, delivery.Config{
-		Host: h, Subscription: options, DeadLetterTopic: deadletter.TopicOf(b.cfg.Name),
+		Host: h, Subscription: options, DeadLetterTopic: delivery.LetterTopic(b.cfg.Name),
 		Batch: b.cfg.Batch, BatchBytes: b.cfg.BatchBytes, Linger: b.cfg.Linger,
 		Timeout: b.cfg.Timeout, FirstPause: b.cfg.RetryFirst, LongestPause: b.cfg.RetryLongest,
 		Away: "the webhook's server does not accept requests; the bridge keeps trying, and messages wait in its session",

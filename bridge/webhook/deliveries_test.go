@@ -49,7 +49,7 @@ func (r *receipts) OptionalHooks() []any {
 	return events.Hooks()
 }
 
-// Each way in which a command ends has its event, also if the command waits on the disk.
+// Each way in which a command ends has its event, even if the command waits on the disk.
 func TestEachEndOfACommandHasAnEvent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &receipts{seen: make(map[string]int)}

@@ -149,6 +149,22 @@ func TestOutageKeepsTheOrder(t *testing.T) {
 	}
 }
 
+func TestQueuedQoS0OutlastsAnOutage(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := &system{t: t, batch: 100, answer: failingFor(time.Minute, delivery.Unavailable)}
+		s.b = bridgetest.Start(t, s, shoal.WithQueuedQoS0())
+		var sent []string
+		for i := range 3000 { // more than the subscription's buffer has
+			sent = append(sent, strconv.Itoa(i))
+			m := shoal.Message{TopicName: "out/a", Payload: []byte(sent[i]), QoS: packets.QoS(i % 7 / 6)}
+			require.NoError(t, s.b.Publish(t.Context(), m))
+		}
+		arrived, _ := s.after(3 * time.Minute)
+		require.Equal(t, sent, arrived)
+	})
+}
+
 func TestLongBacklogOutlastsFailures(t *testing.T) {
 	t.Parallel()
 	for _, kind := range []delivery.Kind{delivery.Failed, delivery.Refused} {
@@ -281,7 +297,7 @@ func TestBatchesFitTheTimeout(t *testing.T) {
 	})
 }
 
-// The backlog leaves no room for dead letters, and only their messages can make any.
+// The backlog leaves no space for dead letters, and only their messages can make any.
 func TestRefusalsAtTheLimitOfTheBacklog(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -317,7 +333,8 @@ type filling struct {
 
 func (f *filling) Full(context.Context) bool { return f.full.Load() }
 
-// The messages that cannot be set aside are all that the bridge may have, so it must try them again.
+// The messages that cannot be dead-lettered are all that the bridge may have, so it must try them
+// again.
 func TestRefusalsWhileTheStoreIsFull(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

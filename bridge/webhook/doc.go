@@ -31,9 +31,10 @@
 // Events from different nodes may arrive out of order, and a node that fails sends none. To know
 // who is online, use package presence.
 //
-// Events and messages of QoS 1 and 2 are sent at least once. They may be sent twice if a node,
-// the bridge or a response fails; after a restart of the bridge, the batch has another
-// Shoal-Batch. Messages of QoS 0 are lost while the bridge is not running.
+// Events and QoS 1 and 2 messages are sent at least once. They may be sent twice if a node, the
+// bridge or a response fails; after a restart of the bridge, the batch has another Shoal-Batch. QoS
+// 0 messages are lost while the bridge is not running or its buffer is full, unless the broker has
+// shoal.WithQueuedQoS0.
 //
 // There is one request at a time, which keeps the order for each publisher and topic; large
 // batches make this fast. In a cluster, the bridge is active on one node while the others stand
@@ -43,10 +44,11 @@
 //
 //   - 2xx: the batch is complete.
 //   - 400, 409, 413 and 422: the server refuses something in the batch. The bridge sends parts of
-//     it separately, until the refused message is alone. That one becomes a dead letter, which the
-//     broker keeps. It is sent again until it is refused although a later message was accepted, so
-//     nothing is lost if the server refuses everything for a while. After 413, an event is first
-//     sent again without the payload of its message; see [document.Event.Truncated].
+//     it separately, until it has isolated the refused message. That message becomes a dead letter,
+//     which the broker keeps. The dead letter is retried until the server refuses it after
+//     accepting a later message, so nothing is lost if the server refuses everything for a while.
+//     After 413, an event is first sent again without the payload of its message; see
+//     [document.Event.Truncated].
 //   - Redirects, 401, 405, 407, 429, 502, 503 and no connection: the bridge sends the request
 //     again, without a limit. The pause between two attempts starts with Config.RetryFirst and
 //     doubles up to RetryLongest. If the server sends Retry-After, that is used, up to
@@ -54,24 +56,25 @@
 //   - 408, 504 and timeouts: the bridge sends a quarter of the batch, and returns to larger ones
 //     when the server is fast again. A single message that is too slow counts as a failure.
 //   - All other responses, and a connection that breaks: the bridge sends the request at least
-//     three times and for at least 2 s. If the failure goes on, it tries each message alone. One
-//     that fails although another is accepted becomes a dead letter.
+//     three times and for at least 2 s. If the failure goes on, it tries each message alone. A
+//     message that fails while another one is accepted becomes a dead letter.
 //
-// The server gets no request without items.
+// The bridge never sends an empty batch.
 //
 // While the server is unreachable, the queue of the session grows up to the broker's
-// Limits.QueuedMessages and QueuedBytes, and then holds the publishers back. The bridge logs the
-// beginning and the end of a failure once.
+// Limits.QueuedMessages and QueuedBytes, and then applies backpressure to the publishers. The
+// bridge logs the start and the end of a failure once.
 //
 // # Many bad messages
 //
-// These must not hold up the good ones, so in two cases the bridge makes dead letters sooner, at
-// the cost of the order.
+// Bad messages must not block the good ones, so in two cases the bridge dead-letters messages
+// sooner, at the cost of their order.
 //
-// While it retries failed messages, it keeps up to 1,024 of them, or 8 MiB. If it has that many
-// without any success, the server is down, and all later messages wait. Every ten minutes, the kept
-// ones make way for the next, in case they are all bad. They become dead letters that are never
-// dropped, and arrive by themselves when the server accepts them; see shoal.RetryAlways.
+// While it retries failed messages, it keeps up to 1,024 of them, or 8 MiB. If it reaches that
+// limit without any success, it assumes that the server is down, and all later messages wait. Every
+// ten minutes, the kept messages are replaced by the next ones, in case they are all bad. They
+// become dead letters that are never dropped, and are delivered automatically once the server
+// accepts them; see shoal.RetryAlways.
 //
 // If the bridge is more than 2 s behind, and the last 16 messages of one publisher on one topic
 // were refused, it tries only one in 64 of these. The others become dead letters without an

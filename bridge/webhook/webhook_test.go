@@ -268,7 +268,9 @@ func TestRequest(t *testing.T) {
 	require.Equal(t, "hook", r.batch.Bridge)
 	got := r.batch.Items[0].Message
 	require.NotEmpty(t, got.Time)
-	got.Time = ""
+	require.Len(t, got.ID, 32)
+	require.NotZero(t, got.Created)
+	got.Time, got.ID, got.Created = "", "", time.Time{}
 	require.Equal(t, &document.Message{
 		Topic: "out/1", Payload: []byte{0, 255}, QoS: 2, Retain: true, ContentType: "text/plain",
 		UserProperties: []document.UserProperty{{Name: "a", Value: "1"}, {Name: "a", Value: "2"}},

@@ -7,34 +7,32 @@ import (
 	"github.com/shoalmq/shoal"
 )
 
-// runningApplication is a call of Application.Run.
+// runningApplication is a call of Application.Run. It is nil if there is no such function.
 type runningApplication struct {
 	cancel context.CancelFunc
 	ended  chan struct{}
 }
 
-// startApplication calls Application.Run for a node whose broker has started.
-func (c *Cluster) startApplication(n *Node, app Application, b *shoal.Broker) {
+// start calls Run for a broker that has started, and calls failed if Run fails before its end.
+func (app *Application) start(b *shoal.Broker, failed func(error)) *runningApplication {
 	if app.Run == nil {
-		return
+		return nil
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		err := app.Run(ctx, b)
-		if err != nil && ctx.Err() == nil && n.Broker() == b && !errors.Is(err, shoal.ErrClosed) {
-			c.t.Errorf("clustertest: the application on node %s has failed: %v", n.Name, err)
+		if err := app.Run(ctx, b); err != nil && ctx.Err() == nil && !errors.Is(err, shoal.ErrClosed) {
+			failed(err)
 		}
 	}()
-	n.app = &runningApplication{cancel: cancel, ended: ended}
+	return &runningApplication{cancel: cancel, ended: ended}
 }
 
-// stopApplication returns when Application.Run has returned.
-func (n *Node) stopApplication() {
-	if app := n.app; app != nil {
-		n.app = nil
-		app.cancel()
-		<-app.ended
+// stop returns when Application.Run has returned. It may be called again.
+func (r *runningApplication) stop() {
+	if r != nil {
+		r.cancel()
+		<-r.ended
 	}
 }

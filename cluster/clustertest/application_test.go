@@ -162,6 +162,37 @@ func TestRequestExpiresWithItsDeadline(t *testing.T) {
 
 // A device with MQTT 3 replies in its own order, with the ID in the payload. The requests share a
 // subscription, which ends when it is no longer used.
+// A reply is not offered to the requests for other devices, however many are open.
+func TestRequestMatchingAsksFewRequests(t *testing.T) {
+	const requests = 100
+	bubble.Of(t, 1, func(t *testing.T, c *clustertest.Cluster) {
+		b := c.Node(0).Broker()
+		devices := mqtttest.New(t, c.Dial(t, 0), packets.V311)
+		devices.Connect(&packets.Connect{ClientID: "devices", CleanStart: true})
+		devices.Subscribe(0, "cmd/#")
+		var asked atomic.Int64
+		var wg sync.WaitGroup
+		for i := range requests {
+			wg.Go(func() {
+				m := shoal.Message{TopicName: "cmd/" + strconv.Itoa(i)}
+				_, err := b.RequestMatching(t.Context(), m, "stat/+", func(r shoal.Message) bool {
+					asked.Add(1)
+					return string(r.Payload) == strconv.Itoa(i)
+				})
+				assert.NoError(t, err)
+			})
+			devices.NextPublish()
+		}
+		for i := requests - 1; i > 1; i-- {
+			devices.Publish(0, "stat/"+strconv.Itoa(i), strconv.Itoa(i))
+		}
+		devices.Publish(0, "stat/0", "1") // which only looks like the reply of device 0
+		devices.Publish(0, "stat/other", "0")
+		wg.Wait()
+		require.LessOrEqual(t, asked.Load(), int64(requests+2))
+	})
+}
+
 func TestRequestMatching(t *testing.T) {
 	const requests = 200
 	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {

@@ -20,8 +20,8 @@ import (
 	"github.com/shoalmq/shoal/storage/memory"
 )
 
-// timekeeper is a bridge whose other system is away until expect is called. It then records the
-// time of each message. All nodes share one value.
+// timekeeper is a bridge whose other system is unavailable until expect is called. It then records
+// the time of each message. All nodes share one value.
 type timekeeper struct {
 	back atomic.Bool
 
@@ -95,7 +95,8 @@ func (k *timekeeper) expect(t *testing.T) {
 	}
 }
 
-// awaitLevel5 waits for the level, which a new cluster may reach just after it has begun to serve.
+// awaitLevel5 waits for the level, which a new cluster may reach just after it has started to
+// serve.
 func awaitLevel5(t *testing.T, c *clustertest.Cluster) {
 	t.Helper()
 	for i := range c.Nodes() {

@@ -402,7 +402,7 @@ func TestNameHasOneNodeAtATime(t *testing.T) {
 	})
 }
 
-// A bridge on standby ends as soon as its node begins to stop, long before its context ends.
+// A bridge on standby ends as soon as its node starts to stop, long before its context ends.
 func TestBridgeOnStandbyDoesNotFailWhenItsNodeStops(t *testing.T) {
 	var log bytes.Buffer
 	logger := slog.New(slog.NewTextHandler(&log, nil))

@@ -15,7 +15,7 @@ func (c *Cluster) SetClock(i int, offset time.Duration) {
 // wall is the clock of a node.
 type wall struct{ offset, suspended atomic.Int64 }
 
-// read is an uptime.Simulation.
+// read is an clock.Simulation.
 func (w *wall) read() (ahead, suspended time.Duration) {
 	suspended = time.Duration(w.suspended.Load())
 	return time.Duration(w.offset.Load()) + suspended, suspended

@@ -1,6 +1,7 @@
 package clustertest
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,8 +18,8 @@ import (
 	"github.com/shoalmq/shoal/cluster"
 	"github.com/shoalmq/shoal/cluster/clustertest/memnet"
 	"github.com/shoalmq/shoal/cluster/internal/faults"
-	"github.com/shoalmq/shoal/cluster/internal/level"
-	"github.com/shoalmq/shoal/internal/base/uptime"
+	"github.com/shoalmq/shoal/cluster/internal/format"
+	"github.com/shoalmq/shoal/internal/base/clock"
 	"github.com/shoalmq/shoal/internal/transport/listen"
 )
 
@@ -34,6 +35,7 @@ type Cluster struct {
 	dir   string
 	mu    sync.Mutex // held to change nodes, and to read it on other goroutines than the test's
 	nodes []*Node
+	dials int            // how many connections the links have asked for; guarded by mu
 	dying sync.WaitGroup // goroutines that shut down brokers of killed nodes
 	limit *time.Timer    // fails a test that does not end
 }
@@ -69,10 +71,11 @@ func New(t testing.TB, nodes int, opts ...Option) *Cluster {
 
 func (c *Cluster) newNode(i int) *Node {
 	name := fmt.Sprintf("c%02d", i+1)
-	n := &Node{plate: &plate{freeSpace: c.opts.freeSpace}, Name: name, at: name, levels: level.Own()}
+	n := &Node{plate: &plate{freeSpace: c.opts.freeSpace}, Name: name, at: name, levels: format.OwnLevels()}
 	if c.opts.levels != nil {
 		n.levels.Oldest, n.levels.Newest = c.opts.levels(i)
 	}
+	c.openLoopback(n)
 	return n
 }
 
@@ -86,10 +89,11 @@ func (c *Cluster) Add() int {
 
 // AddStopped adds a node without starting it. Start it with StartAgain or Restart.
 func (c *Cluster) AddStopped() int {
+	i := len(c.nodes)
+	n := c.newNode(i)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	i := len(c.nodes)
-	c.nodes = append(c.nodes, c.newNode(i))
+	c.nodes = append(c.nodes, n)
 	return i
 }
 
@@ -115,7 +119,7 @@ func (c *Cluster) start(i int) {
 	cfg := cluster.Config{
 		Name: n.Name, BindIP: host.IP(), GossipPort: 7946, RaftPort: 8946, PeerPort: 17946,
 		Bootstrap:       i == 0,
-		ServerReference: net.JoinHostPort(host.IP(), mqttPort),
+		ServerReference: cmp.Or(n.loopback[mqttPort], net.JoinHostPort(host.IP(), mqttPort)),
 		Network:         versioned{host, n.levels, n.plate.spin(), &n.wall}, Logger: c.opts.logger,
 	}
 	for _, other := range c.nodes {
@@ -151,17 +155,21 @@ func (c *Cluster) start(i int) {
 	if err != nil {
 		c.t.Fatalf("clustertest: node %s: %v", n.Name, err)
 	}
+	startProcess(b)
 	if err := b.Start(context.Background()); err != nil {
 		c.t.Fatalf("clustertest: node %s does not start: %v", n.Name, err)
 	}
 	n.mu.Lock()
-	n.host = host
 	_, n.member = b.Members()
 	n.broker = b
 	n.cluster = cl
 	n.disk = d
 	n.mu.Unlock()
-	c.startApplication(n, app, b)
+	n.app = app.start(b, func(err error) {
+		if n.Broker() == b {
+			c.t.Errorf("clustertest: the application on node %s has failed: %v", n.Name, err)
+		}
+	})
 }
 
 // serverOptions returns the listeners, the store and the test's options for a node that serves
@@ -201,15 +209,19 @@ func (c *Cluster) serverOptions(i int, host *memnet.Host) (opts []shoal.Option, 
 // AwaitServing waits until a node serves clients, or until a witness has caught up.
 func (c *Cluster) AwaitServing(i int) {
 	c.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-	defer cancel()
 	b := c.nodes[i].Broker()
 	if b == nil {
 		c.t.Fatalf("clustertest: node %s is not running", c.nodes[i].Name)
 	}
-	if err := b.Ready(ctx); err != nil {
+	if err := awaitReady(b); err != nil {
 		c.t.Fatalf("clustertest: node %s does not serve after a minute: %v", c.nodes[i].Name, err)
 	}
+}
+
+func awaitReady(b *shoal.Broker) error {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	return b.Ready(ctx)
 }
 
 func (c *Cluster) hosts(nodes []int) []string {
@@ -253,23 +265,23 @@ func (c *Cluster) StartElsewhere(i int) {
 // versioned is the network of a node whose program supports certain levels.
 type versioned struct {
 	*memnet.Host
-	levels level.Range
+	levels format.Levels
 	disk   faults.Disk
 	wall   *wall
 }
 
 func (v versioned) Disk() faults.Disk { return v.disk }
 
-func (v versioned) Clocks() uptime.Simulation { return v.wall.read }
+func (v versioned) Clocks() clock.Simulation { return v.wall.read }
 
-func (v versioned) Levels() level.Range { return v.levels }
+func (v versioned) Levels() format.Levels { return v.levels }
 
 // Upgrade simulates another version of the program from the next start of a node on: one that
 // supports the levels oldest to newest of the cluster's formats. (The formats themselves are
 // the same.) A release supports its own level and that of the release before it; docs/upgrading.md
 // names them. See Level in [cluster.Status] and [WithLevels].
 func (c *Cluster) Upgrade(i, oldest, newest int) {
-	c.nodes[i].levels = level.Range{Oldest: oldest, Newest: newest}
+	c.nodes[i].levels = format.Levels{Oldest: oldest, Newest: newest}
 }
 
 // Wipe deletes the data of a node that is down.
@@ -283,7 +295,7 @@ func (c *Cluster) Wipe(i int) {
 		return
 	}
 	n.folders++
-	n.dead = nil // the killed broker still uses the old folder
+	n.wasKilled = false // the killed broker still uses the old folder
 	if err := os.RemoveAll(c.folder(n)); err != nil {
 		c.t.Fatalf("clustertest: node %s: %v", n.Name, err)
 	}
@@ -311,10 +323,8 @@ func (c *Cluster) stop() {
 			continue
 		}
 		wg.Go(func() {
-			defer n.stopApplication()
-			ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-			defer cancel()
-			if err := b.Shutdown(ctx); err != nil && !errors.Is(err, context.DeadlineExceeded) {
+			defer n.app.stop()
+			if err := endProcess(b); err != nil && !errors.Is(err, context.DeadlineExceeded) {
 				c.t.Logf("clustertest: node %s: %v", n.Name, err)
 			}
 		})

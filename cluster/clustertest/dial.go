@@ -1,6 +1,7 @@
 package clustertest
 
 import (
+	"cmp"
 	"context"
 	"net"
 	"testing"
@@ -32,10 +33,12 @@ func (c *Cluster) DialWebSocket(t testing.TB, i int) net.Conn {
 	})
 }
 
-// WebSocketURL returns the URL of a node's WebSocket listener on the simulated network. The
-// cluster needs [WithWebSocket].
+// WebSocketURL returns the URL of a node's WebSocket listener, which is on the simulated network
+// unless the cluster has [WithLoopback]. The cluster needs [WithWebSocket].
 func (c *Cluster) WebSocketURL(i int) string {
-	return "ws://" + net.JoinHostPort(c.nodes[i].Host(), webSocketPort) + "/mqtt"
+	n := c.nodes[i]
+	simulated := net.JoinHostPort(n.Host(), webSocketPort)
+	return "ws://" + cmp.Or(n.loopback[webSocketPort], simulated) + "/mqtt"
 }
 
 func (c *Cluster) reach(ctx context.Context, i int, port string) (net.Conn, error) {

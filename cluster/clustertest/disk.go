@@ -10,8 +10,8 @@ import (
 	"github.com/shoalmq/shoal/cluster/internal/faults"
 )
 
-// SlowDisk delays each write to the disk of a node, and each sync, until it is called with 0.
-// It affects raft's log and snapshots, also after a restart. The cluster needs [WithDisk].
+// SlowDisk delays each write to the disk of a node, and each sync, until it is called with 0. It
+// affects raft's log and snapshots, even after a restart. The cluster needs [WithDisk].
 func (c *Cluster) SlowDisk(i int, delay time.Duration) {
 	p := c.nodes[i].plate
 	p.mu.Lock()
@@ -36,9 +36,9 @@ func (c *Cluster) FullDisk(i int, full bool) {
 	p.full = full
 }
 
-// WithFreeSpace lets the disk of each node and the [SharedStorage] report so many free bytes,
-// whatever they have stored. By default a queue is limited by the free space, so this lets a test
-// fill a queue without a setting in the broker.
+// WithFreeSpace lets the disk of each node and the [SharedStorage] report the given number of free
+// bytes, whatever they have stored. By default a queue is limited by the free space, so this lets a
+// test fill a queue without a setting in the broker.
 func WithFreeSpace(bytes int64) Option { return func(o *options) { o.freeSpace = bytes } }
 
 // Space implements faults.Small.
@@ -84,7 +84,7 @@ func (p *plate) pull() {
 	p.stalled = false
 }
 
-// wait returns how much longer an operation takes that has begun at a time. The channel is closed
+// wait returns how much longer an operation takes that has started at a time. The channel is closed
 // when that changes.
 func (p *plate) wait(began time.Time) (time.Duration, <-chan struct{}) {
 	p.mu.Lock()

@@ -18,9 +18,17 @@
 // synctest does not detect this, because the nodes are never idle.) Without synctest, a cluster
 // runs in real time.
 //
-// [WithApplication] starts and ends your own code with each node.
+// [WithApplication] starts and ends your own code with each node. For a client that opens its own
+// connections, [WithLoopback] gives the nodes real ports. Package shoaltest has a single broker for
+// tests.
 //
-// Further faults:
+// # Sites and regions
+//
+// [NewSite] starts a single broker with a disk, and [Cluster.Link] returns a link over which its
+// MQTT bridge reaches the cluster. A test can cut, heal and narrow the link, and kill and restart
+// the site. Two clusters in one test are two regions: give the bridge of one a link to the other.
+//
+// # Further faults
 //
 //   - [WithSharedStorage] gives all nodes a common storage. A [SharedStorage] can return errors
 //     and block.

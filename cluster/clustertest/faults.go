@@ -1,12 +1,5 @@
 package clustertest
 
-import (
-	"context"
-	"time"
-
-	"github.com/shoalmq/shoal/internal/operate/inventory"
-)
-
 // Partition interrupts all links between nodes of different groups. Clients can still reach all
 // nodes.
 func (c *Cluster) Partition(groups ...[]int) {
@@ -46,26 +39,16 @@ func (c *Cluster) Kill(i int) {
 	}
 	// These come first: a killed process cannot tell anybody that its connections or its storage
 	// are gone.
-	inventory.Of(b).Kill()
+	killProcess(b)
 	c.net.Kill(n.Host())
 	if d != nil {
 		d.pull()
 	}
 	n.plate.pull()
 	// The broker cannot reach anything any more, but its goroutines must end.
-	dead := make(chan struct{})
-	n.dead = dead
-	c.dying.Go(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-		_ = b.Shutdown(ctx) // errors are expected, because no other node can be reached
-		cancel()
-		close(dead)
-		// The first call may return before the broker has stopped, the second one does not.
-		ctx, cancel = context.WithTimeout(context.Background(), time.Minute)
-		defer cancel()
-		_ = b.Shutdown(ctx)
-	})
-	n.stopApplication()
+	n.wasKilled = true
+	c.dying.Go(func() { reap(b) })
+	n.app.stop()
 }
 
 // Stop ends a node gracefully.
@@ -76,8 +59,8 @@ func (c *Cluster) Stop(i int) {
 	}
 }
 
-// Leave ends a node gracefully and for good. If the node cannot tell the others, because there is
-// no majority at that moment, another node removes it later, as for [Cluster.Remove].
+// Leave ends a node gracefully and permanently. If the node cannot tell the others, because there
+// is no majority at that moment, another node removes it later, as for [Cluster.Remove].
 func (c *Cluster) Leave(i int) {
 	c.t.Helper()
 	c.nodes[i].Cluster().LeaveOnClose()
@@ -94,10 +77,8 @@ func (c *Cluster) shutDown(i int) error {
 	n.cluster = nil
 	n.disk = nil
 	n.mu.Unlock()
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-	defer cancel()
-	err := b.Shutdown(ctx)
+	err := endProcess(b)
 	c.net.Kill(n.Host())
-	n.stopApplication()
+	n.app.stop()
 	return err
 }

@@ -38,14 +38,14 @@ func (c *Cluster) Dir(i int) string {
 // seconds or more. If the node waited for that, the others would have evicted it before it
 // returned. The contents of the old files do not change any more, so the copy is complete.
 func (c *Cluster) leaveFolder(n *Node) {
-	if n.dead == nil || c.dir == "" {
+	if !n.wasKilled || c.dir == "" {
 		return
 	}
 	// A write that was in progress when the node was killed ends now, with or without success.
 	time.Sleep(time.Millisecond)
 	old := c.folder(n)
 	n.folders++
-	n.dead = nil
+	n.wasKilled = false
 	if _, err := os.Stat(old); os.IsNotExist(err) {
 		return
 	}
@@ -54,7 +54,7 @@ func (c *Cluster) leaveFolder(n *Node) {
 	}
 }
 
-// copyAll copies a file system into a new directory. It begins again if a file disappears
+// copyAll copies a file system into a new directory. It starts again if a file disappears
 // meanwhile: a broker that was killed cannot write, but may still remove a temporary file.
 func copyAll(dir string, from fs.FS) (err error) {
 	const attempts = 10

@@ -115,7 +115,7 @@ func moveTo(t *testing.T, c *clustertest.Cluster, node int, m *mqtttest.Client, 
 	require.Less(t, time.Since(began), time.Second)
 }
 
-// Guarantees 4 and 7: a member of a shared group moves to another node. Its old node must not begin
+// Guarantees 4 and 7: a member of a shared group moves to another node. Its old node must not start
 // to redeliver the messages of the group meanwhile, since the next owner would not get them.
 func TestMemberMovesWithTheMessagesOfItsGroup(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
@@ -186,6 +186,7 @@ func TestMemberMovesAgainBeforeItHasMoved(t *testing.T) {
 // TestGroupOfRoamingClients checks guarantee 7: the members of a shared group, and those who
 // publish to it with QoS 2, connect to one node after another. The group gets each message once.
 func TestGroupOfRoamingClients(t *testing.T) {
+	longtest.Only(t, "it simulates a cluster for a long time")
 	life := roaming{
 		delay: 3 * time.Millisecond, stay: time.Second, messages: longtest.Or(t, 50, 250),
 		breaks: 20,

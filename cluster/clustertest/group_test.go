@@ -78,7 +78,7 @@ func TestSharedStrategies(t *testing.T) {
 }
 
 // Guarantees 5 and 7: while the node with all members of a group is being lost, messages for the
-// group wait for the members that another node takes over, also if they are published on that node.
+// group wait for the members that another node takes over, even if they are published on that node.
 func TestSharedSurvivesNodeLoss(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 		member := mqtt.Connect(t, c, 2, "member", mqtt.Expiry(600))
@@ -283,10 +283,11 @@ func TestSharedGroupThatKeepsNothing(t *testing.T) {
 	}
 }
 
-// TestFullGroupDelaysNobodyElse checks guarantee 11: all consumers of a shared group are away, and
-// their queues are full, on one node or on two. More messages for the group are dropped with a
+// TestFullGroupDelaysNobodyElse checks guarantee 11: all consumers of a shared group are offline,
+// and their queues are full, on one node or on two. More messages for the group are dropped with a
 // reason, and acknowledged. They delay neither messages for other topics nor sessions that move.
 func TestFullGroupDelaysNobodyElse(t *testing.T) {
+	longtest.Only(t, "it simulates a cluster for a long time")
 	if testing.Short() {
 		t.Skip("slow with the race detector")
 	}
@@ -348,8 +349,8 @@ func publishMany(pub *mqtttest.Client, topic string, count int) {
 }
 
 // TestMemberThatIsAwayTakesWhatTheOthersHaveNoRoomFor checks guarantee 7: the queue of the only
-// connected member of a group is full. The member that is away then gets the messages, without any
-// attempt to redeliver them to the full one.
+// connected member of a group is full. The member that is offline then gets the messages, without
+// any attempt to redeliver them to the full one.
 func TestMemberThatIsAwayTakesWhatTheOthersHaveNoRoomFor(t *testing.T) {
 	const queued = 50
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
@@ -375,8 +376,8 @@ func TestMemberThatIsAwayTakesWhatTheOthersHaveNoRoomFor(t *testing.T) {
 }
 
 // Guarantees 7 and 11: the session of a member ends with an unacknowledged message, and the other
-// members, on two nodes, are away and have full queues. One of them takes the message nevertheless,
-// so the client can return.
+// members, on two nodes, are offline and have full queues. One of them takes the message
+// nevertheless, so the client can return.
 func TestFullGroupDoesNotLockAMemberOut(t *testing.T) {
 	drops := make(chan shoal.DroppedEvent, 10)
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {

@@ -300,8 +300,8 @@ type dropHook chan shoal.DroppedEvent
 
 func (h dropHook) MessageDropped(e shoal.DroppedEvent) { h <- e }
 
-// A program that publishes on a node without a majority soon gets an error that says what to do, at
-// every QoS, also with a context that never ends.
+// An application that publishes on a node without a majority soon gets an error that says what to
+// do, at every QoS, also with a context that never ends.
 func TestProgramPublishesWhereNobodyServes(t *testing.T) {
 	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
 		c.Partition([]int{0, 1}, []int{2})

@@ -27,7 +27,7 @@ func (c *Cluster) Leader() int {
 	return best
 }
 
-// Remove removes a node that was stopped from the cluster for good, by calling
+// Remove removes a node that was stopped from the cluster permanently, by calling
 // [cluster.Cluster.Remove] on another node. It waits for one that serves for up to a minute.
 func (c *Cluster) Remove(i int) {
 	c.t.Helper()

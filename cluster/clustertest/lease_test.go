@@ -17,7 +17,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 )
 
-// worker is code of the program that must run on one node at a time.
+// worker is code of the application that must run on one node at a time.
 type worker struct {
 	t *testing.T
 

@@ -13,8 +13,9 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
-	"github.com/shoalmq/shoal/cluster/internal/level"
+	"github.com/shoalmq/shoal/cluster/internal/format"
 	"github.com/shoalmq/shoal/internal/base/release"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -23,7 +24,7 @@ func TestNewClusterServesAtTheNewestLevel(t *testing.T) {
 	for range 30 {
 		bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
 			for i := range c.Nodes() {
-				require.Equal(t, level.Own().Newest, c.Node(i).Cluster().FormatLevel())
+				require.Equal(t, format.OwnLevels().Newest, c.Node(i).Cluster().FormatLevel())
 			}
 		})
 	}
@@ -41,7 +42,7 @@ func startOldCluster(t *testing.T) *clustertest.Cluster {
 }
 
 func upgrade(c *clustertest.Cluster, node int) {
-	c.Upgrade(node, level.Own().Oldest, level.Own().Newest)
+	c.Upgrade(node, format.OwnLevels().Oldest, format.OwnLevels().Newest)
 	c.StartAgain(node)
 }
 
@@ -50,6 +51,7 @@ const remedy = "stop all nodes and start them with this release, or first upgrad
 
 // The upgraded node must not lead the others, because it would raise the level beyond theirs.
 func TestOldClusterIsLeftAloneByAnUpgradedNode(t *testing.T) {
+	longtest.Only(t, "it simulates a cluster for a long time")
 	for name, choose := range map[string]func(*clustertest.Cluster) int{
 		"a new node": (*clustertest.Cluster).AddStopped,
 		"a member": func(c *clustertest.Cluster) int {

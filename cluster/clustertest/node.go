@@ -6,30 +6,30 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster"
-	"github.com/shoalmq/shoal/cluster/clustertest/memnet"
-	"github.com/shoalmq/shoal/cluster/internal/level"
+	"github.com/shoalmq/shoal/cluster/internal/format"
 )
 
 // Node is a node of a [Cluster]. It stays the same when the node restarts.
 type Node struct {
 	Name string
 
+	// loopback has the real address for each simulated port; see WithLoopback. It never changes.
+	loopback map[string]string
+
 	mu      sync.Mutex
-	at      string      // the host on which it runs
-	levels  level.Range // the levels that its program supports
-	member  string      // its name in the cluster; that of a disposable replica has a suffix
+	at      string        // the host on which it runs
+	levels  format.Levels // the levels that its program supports
+	member  string        // its name in the cluster; that of a disposable replica has a suffix
 	moves   int
-	host    *memnet.Host
 	broker  *shoal.Broker
 	cluster *cluster.Cluster
 	disk    puller // nil without storage
 	plate   *plate
 	wall    wall
-	app     *runningApplication // nil if Application.Run is not running
+	app     *runningApplication // nil without Application.Run
 
-	// dead is closed when the broker of the node that was last killed has shut down. It is nil if
-	// the node was not killed.
-	dead chan struct{}
+	// wasKilled says that a killed broker may still use the node's folder.
+	wasKilled bool
 	// folders is the number of times that the node's data was copied; see Cluster.leaveFolder.
 	folders int
 }

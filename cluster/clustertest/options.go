@@ -22,6 +22,7 @@ type options struct {
 	levels func(i int) (oldest, newest int)
 
 	freeSpace int64
+	loopback  bool
 }
 
 // Option is an option of [New].
@@ -38,7 +39,7 @@ func WithDisk() Option { return func(o *options) { o.onDisk = true } }
 // Without it, everyone may connect.
 func WithBroker(f func(i int) []shoal.Option) Option { return func(o *options) { o.broker = f } }
 
-// Application is a program's own code on one node, from a start of that node to its end.
+// Application is your own code on one node or [Site], from a start of its broker to its end.
 type Application struct {
 	// Options are given to the broker. Without [WithBroker], they must say who may connect.
 	Options []shoal.Option
@@ -49,11 +50,11 @@ type Application struct {
 }
 
 // WithApplication calls f at each start of a node that serves clients, so that the application
-// begins without memory, like a new process. [Cluster.Kill] and [Cluster.Stop] wait for its end.
+// starts without memory, like a new process. [Cluster.Kill] and [Cluster.Stop] wait for its end.
 func WithApplication(f func(i int) Application) Option { return func(o *options) { o.app = f } }
 
 // WithConfig changes the configuration of each node before the node starts. A node that it makes a
-// witness gets no listeners, no storage, and none of the options of [WithBroker]. For disposable
+// witness gets no listeners, no storage, and none of the options of [WithBroker]. For stateless
 // replicas, set only Disposable, and add [WithSharedStorage].
 func WithConfig(f func(i int, c *cluster.Config)) Option {
 	return func(o *options) { o.config = f }

@@ -19,6 +19,7 @@ import (
 // Guarantees 3 and 4: a client reconnects ten times a second, each time to another node and without
 // a DISCONNECT. It never has two active connections, and loses no queued message.
 func TestTenConnectionsASecond(t *testing.T) {
+	longtest.Only(t, "it simulates a cluster for a long time")
 	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
 		pub := mqtt.Connect(t, c, 0, "pub", mqtt.Clean)
 		sub := mqtt.Connect(t, c, 0, "x", mqtt.Expiry(600))
@@ -69,7 +70,7 @@ func TestTenConnectionsASecond(t *testing.T) {
 	})
 }
 
-// Guarantee 5: the delay of a will begins when the client disconnects, also if its node fails in
+// Guarantee 5: the delay of a will starts when the client disconnects, even if its node fails in
 // the meantime. If the client returns to any node in time, the will is never published.
 func TestWillDelayOverLoss(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {

@@ -29,8 +29,8 @@ func (c *Cluster) CutPower(nodes ...int) {
 	}
 }
 
-// StallSyncs makes the disk of a node accept writes, but end no sync any more. The test must then
-// end the node with [Cluster.CutPower] or [Cluster.Kill].
+// StallSyncs makes the disk of a node accept writes, but never complete another sync. The test must
+// then end the node with [Cluster.CutPower] or [Cluster.Kill].
 func (c *Cluster) StallSyncs(i int) {
 	p := c.nodes[i].plate
 	p.mu.Lock()

@@ -20,6 +20,7 @@ import (
 // sends a retained message there, connects to another node before it is answered, and replaces the
 // message there.
 func TestLateRetainedMessageDoesNotReplaceALaterOne(t *testing.T) {
+	longtest.Only(t, "it simulates a cluster for a long time")
 	for _, qos := range []packets.QoS{0, 1, 2} {
 		for name, opts := range map[string][]mqtt.ConnectOption{
 			"clean": {mqtt.Clean}, "ends with connection": nil, "persistent": {mqtt.Expiry(600)},
@@ -128,7 +129,7 @@ func TestSubscribeBeforeARetainedMessageComesFromItsNode(t *testing.T) {
 	}
 }
 
-// TestRetainedMessageIsSentAgain checks the same for a message of QoS 2 whose publisher connects to
+// TestRetainedMessageIsSentAgain checks the same for a QoS 2 message whose publisher connects to
 // another node and sends it again there.
 func TestRetainedMessageIsSentAgain(t *testing.T) {
 	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {

@@ -65,7 +65,7 @@ func ownerOfSubscription(t *testing.T, c *clustertest.Cluster) int {
 	return 0
 }
 
-// With a shared filter, most messages are set aside on another node than that of the session.
+// With a shared filter, most messages are dead-lettered on another node than that of the session.
 func TestHandlerSetsMessagesAside(t *testing.T) {
 	for name, filter := range map[string]string{"in order": "t/#", "on all nodes": "$share/g/t/#"} {
 		t.Run(name, func(t *testing.T) {

@@ -14,7 +14,6 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/shards"
-	"github.com/shoalmq/shoal/internal/base/isolation"
 	"github.com/shoalmq/shoal/internal/store/kv"
 )
 
@@ -95,7 +94,8 @@ func (s *SharedStorage) Page() {
 	s.paged = true
 }
 
-// Fill makes the store say that it is full, or no longer; see [shoal.FullTeller].
+// Fill makes the store report that it is full, or that it has space again; see
+// [shoal.FullTeller].
 func (s *SharedStorage) Fill(full bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -170,8 +170,8 @@ func (s *SharedStorage) Backup() (restore func()) {
 
 // Split gives the store two primaries, as a partition does to Redis with Sentinel. The given nodes
 // stay with the old primary, which has lost its replicas. All others use a replica that has taken
-// over. The function that Split returns ends this, and discards what the old primary has got since.
-// There can be only one Split at a time.
+// over. The function that Split returns ends this, and discards what the old primary has received
+// since. There can be only one Split at a time.
 func (s *SharedStorage) Split(nodes ...string) (join func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -321,8 +321,8 @@ func (h *sharedHandle) begin(ctx context.Context,
 		return nil, 0, s.away
 	case write && s.full != nil:
 		return nil, 0, s.full
-	case isolation.IsRefused(ctx) && time.Since(s.serverOf(h.node).isolatedAt) < isolation.Limit:
-		return nil, 0, isolation.Err
+	case kv.RefusesIsolated(ctx) && time.Since(s.serverOf(h.node).isolatedAt) < kv.IsolationLimit:
+		return nil, 0, kv.ErrIsolated
 	}
 	if s.gate != nil {
 		gates = append(gates, s.gate)

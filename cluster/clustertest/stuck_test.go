@@ -14,13 +14,14 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
-	"github.com/shoalmq/shoal/internal/transport/pipe"
+	"github.com/shoalmq/shoal/internal/transport/wire"
 	"github.com/shoalmq/shoal/packets"
 )
 
-// stuckCode has all methods that a program can give to a broker. The method with the name in at
-// blocks for the client "stuck" until released is closed.
+// stuckCode has all methods that an application can give to a broker. The method with the name in
+// at blocks for the client "stuck" until released is closed.
 type stuckCode struct {
 	at       string
 	released chan struct{}
@@ -160,7 +161,7 @@ func (p publisher) InterceptDeliver(ctx context.Context, e *shoal.DeliverEvent) 
 }
 
 // TestADeliverInterceptorMayPublish checks that a DeliverInterceptor may publish a message and wait
-// for its acceptance, also while sessions move and while those of a failed node fail over.
+// for its acceptance, even while sessions move and while those of a failed node fail over.
 func TestADeliverInterceptorMayPublish(t *testing.T) {
 	var c *clustertest.Cluster
 	bubble.In(t, func(t *testing.T, cl *clustertest.Cluster) {
@@ -237,6 +238,7 @@ func (c *stuckConn) SetWriteDeadline(t time.Time) error {
 // TestNobodyInAClusterWaitsForAStuckConnection blocks in each method of a client's connection to
 // one node. Other clients are not affected, and the client itself can connect again to any node.
 func TestNobodyInAClusterWaitsForAStuckConnection(t *testing.T) {
+	longtest.Only(t, "it simulates a cluster for a long time")
 	for _, method := range []string{
 		"Read", "Write", "Close", "RemoteAddr", "LocalAddr", "SetDeadline", "SetReadDeadline",
 		"SetWriteDeadline",
@@ -245,7 +247,7 @@ func TestNobodyInAClusterWaitsForAStuckConnection(t *testing.T) {
 			bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 				released := make(chan struct{})
 				defer close(released)
-				mine, brokers := pipe.New("stuck")
+				mine, brokers := wire.Pipe("stuck")
 				defer func() { _ = mine.Close() }()
 				require.NoError(t, c.Node(0).Broker().ServeConn(&stuckConn{brokers, method, released}))
 				runInto(t, c, mqtt.Over(t, mine))

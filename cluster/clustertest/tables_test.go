@@ -13,6 +13,7 @@ import (
 	"github.com/shoalmq/shoal/cluster"
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -38,6 +39,7 @@ func requireRecords(t *testing.T, c *clustertest.Cluster, want int) {
 // A node that is cut off neither reads nor writes. It catches up from a snapshot, and its watcher
 // is told.
 func TestTableOfANodeThatWasAway(t *testing.T) {
+	longtest.Only(t, "it simulates a cluster for a long time")
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 		require.NoError(t, putRecord(t, c, 0, "deleted"))
 		calls := make(chan []string, 100)

@@ -19,8 +19,8 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// Each will is delivered once to every subscriber on all nodes, at every QoS, also if the node
-// of the client has crashed.
+// Each will is delivered once to every subscriber on all nodes, at every QoS, even if the node of
+// the client has crashed.
 func TestWillsReachEachSubscriberOnce(t *testing.T) {
 	for _, qos := range []packets.QoS{0, 1, 2} {
 		t.Run(fmt.Sprint("QoS ", qos), func(t *testing.T) {
@@ -74,7 +74,8 @@ func TestWillsReachEachSubscriberOnce(t *testing.T) {
 // nameAuthorizer accepts everyone, and allows clients to publish below their user name.
 type nameAuthorizer struct{}
 
-// The wills of a crashed node are published with the rights of their clients.
+// The wills of a crashed node are published with the permissions of their
+// clients.
 func TestWillsOfFailedNodesAreAuthorized(t *testing.T) {
 	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
 		sub := mqtt.Connect(t, c, 0, "sub", mqtt.Clean)
@@ -198,7 +199,7 @@ func TestRefusedWillIsNotDelayedByConnects(t *testing.T) {
 
 // Guarantee 5: the connection of a client with a delayed will breaks, and the next CONNECT is
 // refused, because its node cannot reach the owner of the session. The client does not come back.
-// The will comes once, after its delay, also if a node fails.
+// The will comes once, after its delay, even if a node fails.
 func TestWillComesAfterARefusedConnect(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow with the race detector")

@@ -89,8 +89,8 @@ func TestContract(t *testing.T) {
 	})
 }
 
-// DNS follows the name, and keeps what it knows while the name cannot be looked up. It logs once when
-// lookups begin to fail.
+// DNS follows the name, and keeps what it knows while the name cannot be looked up. It logs once
+// when lookups start to fail.
 func TestDNSFollowsTheName(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		names := &table{err: errors.New("not yet")}
@@ -108,8 +108,7 @@ func TestDNSFollowsTheName(t *testing.T) {
 		}()
 		at := func(want int, nodes ...shoal.Node) {
 			t.Helper()
-			time.Sleep(time.Minute)
-			synctest.Wait()
+			synctest.Sleep(time.Minute)
 			require.Equal(t, want, updates)
 			require.Equal(t, nodes, last)
 		}

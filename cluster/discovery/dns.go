@@ -1,6 +1,7 @@
 package discovery
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -28,7 +29,7 @@ type DNS struct {
 	Interval time.Duration
 	// Resolver looks up the name. Default [net.DefaultResolver].
 	Resolver cluster.Resolver
-	// Logger receives a warning when lookups begin to fail. Default [slog.Default].
+	// Logger receives a warning when lookups start to fail. Default [slog.Default].
 	Logger *slog.Logger
 }
 
@@ -52,9 +53,7 @@ func (d DNS) Run(ctx context.Context, self shoal.Node, update func(live []shoal.
 	if d.Interval <= 0 {
 		d.Interval = DefaultInterval
 	}
-	if d.Logger == nil {
-		d.Logger = slog.Default()
-	}
+	d.Logger = cmp.Or(d.Logger, slog.Default())
 	t := time.NewTicker(d.Interval)
 	defer t.Stop()
 	var last []string

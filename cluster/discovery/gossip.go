@@ -1,6 +1,7 @@
 package discovery
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -12,9 +13,9 @@ import (
 	"github.com/shoalmq/shoal/cluster/internal/roster"
 )
 
-// Gossip is a Discovery that uses gossip. Package cluster has gossip built in, so this type is
-// only for programs with their own [shoal.Replicator]. Embed both in a struct that has the
-// method Self, and pass that to [shoal.WithCluster]:
+// Gossip is a Discovery that uses gossip. Package cluster has gossip built in, so this type is only
+// for applications with their own [shoal.Replicator]. Embed both in a struct that has the method
+// Self, and pass that to [shoal.WithCluster]:
 //
 //	type node struct {
 //		*replicator // your own, with the method Self
@@ -50,15 +51,9 @@ func (g *Gossip) Run(ctx context.Context, self shoal.Node, update func(live []sh
 	if c.Network == nil {
 		c.Network = network.Real{}
 	}
-	if c.IP == "" {
-		c.IP = cluster.DefaultBindIP
-	}
-	if c.Port == 0 {
-		c.Port = cluster.DefaultGossipPort
-	}
-	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
-	}
+	c.IP = cmp.Or(c.IP, cluster.DefaultBindIP)
+	c.Port = cmp.Or(c.Port, cluster.DefaultGossipPort)
+	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	source := gossip.New(c)
 	err := roster.New(roster.Config{Source: source, Logger: c.Logger}).Run(ctx, self, update)
 	return errors.Join(err, source.Close())

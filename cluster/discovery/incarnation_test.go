@@ -12,7 +12,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/discovery"
 )
 
-// A node that has left for good is welcome again, also if its clock was set back since: its run is
+// A node that has left for good is welcome again, even if its clock was set back since: its run is
 // another one, however the others find it.
 func TestWelcomeWithAnEarlierClock(t *testing.T) {
 	for name, listed := range map[string]bool{"gossip": false, "list": true} {

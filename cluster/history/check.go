@@ -12,7 +12,7 @@ type Rule string
 // These are the rules, with the cases that they leave open. The numbers are those of the guarantees
 // in the README.
 const (
-	// MessageLost: a message of QoS 1 or 2 was acknowledged, but did not reach a session that had
+	// MessageLost: a QoS 1 or 2 message was acknowledged, but did not reach a session that had
 	// subscribed before with QoS 1 or 2 (guarantees 1, 2, 4, 5). The rule applies only to sessions
 	// that certainly existed, with the subscription, until they were drained or had got a later
 	// message of the same publisher, topic and QoS. A session may lose a message if its queue can
@@ -21,7 +21,7 @@ const (
 	MessageLost Rule = "message-lost"
 	// ExactlyOnce: a session got a QoS 2 message more often than it was published (4). A PUBLISH
 	// that repeats a packet identifier before its release is part of the same delivery. If a
-	// publisher begins a new exchange for the same message, it has published the message again. So
+	// publisher starts a new exchange for the same message, it has published the message again. So
 	// it has if it continues an exchange after all nodes have lost their data.
 	ExactlyOnce Rule = "exactly-once"
 	// Repeated: a QoS 1 message was delivered on one connection more often than it was published
@@ -48,7 +48,7 @@ const (
 	// (8). Only first deliveries count. A message is before another one if it was acknowledged
 	// before the other was sent, or if it was sent first on each connection on which the other was
 	// sent. Refused messages have no order. Neither have messages that a shared group passes on
-	// from a member that leaves, is away or hangs, or that their publisher repeats for a group
+	// from a member that leaves, is offline or hangs, or that their publisher repeats for a group
 	// (gap group-order).
 	Disorder Rule = "disorder"
 	// TwoConnections: the broker still answered or delivered on a connection after it had accepted

@@ -22,7 +22,7 @@ func (c *checker) checkConnections() {
 	c.checkAnswers()
 }
 
-// checkSuperseded checks that nothing which began after the CONNACK of b happened on a, an older
+// checkSuperseded checks that nothing which started after the CONNACK of b happened on a, an older
 // connection of the same client.
 func (c *checker) checkSuperseded(a, b *conn) {
 	for _, r := range a.requests {

@@ -144,7 +144,7 @@ func (c *checker) checkDup(s *session, d *delivery) {
 	if d.conn.present && d.m.sentAt() < d.conn.connack {
 		return
 	}
-	// A message of QoS 1 that was on its way to a lost node may have been delivered by that node.
+	// A QoS 1 message that was on its way to a lost node may have been delivered by that node.
 	rerouted := d.qos == 1 && (!c.calm(d.m.sentAt(), d.event) || c.followsFault(d.m.sentAt()))
 	subs := s.matching(d.m.topic)
 	memberLeft := slices.ContainsFunc(subs, func(sub *subscription) bool {
@@ -170,9 +170,8 @@ func (m *model) followsFault(event int) bool {
 	return f > 0 && !m.isKnown(m.faults[f-1], event)
 }
 
-// repeatedAfterFault reports whether a message of QoS 2 was delivered with QoS 1 after its
-// publisher had sent it again. If a node was ever lost, the cluster cannot know who has had such a
-// message.
+// repeatedAfterFault reports whether a QoS 2 message was delivered with QoS 1 after its publisher
+// had sent it again. If a node was ever lost, the cluster cannot know who has had such a message.
 func (m *model) repeatedAfterFault(d *delivery) bool {
 	return d.qos == 1 && len(m.faults) > 0 && m.faults[0] < d.event &&
 		slices.ContainsFunc(d.m.sends, func(t *transmission) bool {
@@ -212,7 +211,7 @@ func (c *checker) checkIdentifiers(s *session) {
 	}
 }
 
-// mayLookRepeated reports whether a message of QoS 2 was delivered with QoS 1, and a fault may have
+// mayLookRepeated reports whether a QoS 2 message was delivered with QoS 1, and a fault may have
 // kept the nodes from saying whether its publisher had sent it on an earlier connection.
 func (m *model) mayLookRepeated(d *delivery) bool {
 	return d.qos == 1 && d.m.qos == 2 && slices.ContainsFunc(d.m.sends, func(t *transmission) bool {

@@ -25,7 +25,7 @@
 //     then delivered again with DUP.
 //
 // No test switches a rule off. The rules allow what the specification and the known gaps in
-// docs/guarantees.md allow. The [Summary] counts the gaps that were met, by their names. Clients
+// docs/gaps.md allow. The [Summary] counts the gaps that were met, by their names. Clients
 // cannot see whether the cluster has evicted a node, so what the gaps allow after the failure of a
 // node is allowed during any fault.
 //
@@ -43,7 +43,7 @@
 //
 // # Details of the known gaps
 //
-// docs/guarantees.md lists the gaps. These are the conditions that it leaves out, also for gaps
+// docs/gaps.md lists the gaps. These are the conditions that it leaves out, also for gaps
 // that Check does not accept.
 //
 //   - shared-limit-full: a short queue loses messages only if the long ones have no unsent messages

@@ -52,7 +52,7 @@ const (
 // FaultKill is the Fault for a node that was killed. Checks that excuse lost nodes look for it.
 const FaultKill = "kill"
 
-// These are the Faults for a node that begins to stop gracefully, that will stop when another one
+// These are the Faults for a node that starts to stop gracefully, that will stop when another one
 // has joined in its place, and that is started again.
 const (
 	FaultStop    = "stop"

@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// gap is a known gap of docs/guarantees.md that the checker accepts. Only those of full queues
+// gap is a known gap of docs/gaps.md that the checker accepts. Only those of full queues
 // accept a lost message.
 type gap int
 

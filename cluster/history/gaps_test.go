@@ -13,7 +13,7 @@ import (
 )
 
 func TestGapsOfAGroupsBacklog(t *testing.T) {
-	// backlog lets m and n wait for a member that is away, until b joins the group.
+	// backlog lets m and n wait for a member that is offline, until b joins the group.
 	backlog := func(s *script, qos int) (b *actor) {
 		s.persistent("a", group).drop()
 		s.wait(5 * time.Second)
@@ -138,12 +138,12 @@ func TestRepetitionWithoutDup(t *testing.T) {
 func TestEachAcceptedGapIsInTheManual(t *testing.T) {
 	source, err := os.ReadFile("gaps.go")
 	require.NoError(t, err)
-	manual, err := os.ReadFile("../../docs/guarantees.md")
+	manual, err := os.ReadFile("../../docs/gaps.md")
 	require.NoError(t, err)
 	names := regexp.MustCompile(`(?m)^\tgap\w+: +"(.+)",$`).FindAllStringSubmatch(string(source), -1)
 	require.NotEmpty(t, names)
 	for _, name := range names {
 		isListed := bytes.Contains(manual, []byte("| `"+name[1]+"` |"))
-		require.True(t, isListed, "docs/guarantees.md has no gap %s", name[1])
+		require.True(t, isListed, "docs/gaps.md has no gap %s", name[1])
 	}
 }

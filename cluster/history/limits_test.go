@@ -15,7 +15,7 @@ const acme = "$shoal/tenant/acme/"
 
 func TestDropsAtLimits(t *testing.T) {
 	large := func(e *history.Event) { e.Bytes = 1000 }
-	// misses has an absent client, for which some messages are published. It gets the first ones.
+	// misses has an offline client, for which some messages are published. It gets the first ones.
 	misses := func(s *script, client, topic string, published, got int) {
 		sub := s.persistent(client, topic).drop()
 		pub := s.pub()

@@ -31,7 +31,8 @@ func (m *model) passedOn(s *session, msg *message, event int) bool {
 }
 
 // groupPassesOn reports whether a group may have given a session, between two events, what had
-// waited for another member: that one has left, or hangs, or was away with no other one connected.
+// waited for another member: that one has left, or hangs, or was offline with no other one
+// connected.
 func (m *model) groupPassesOn(s *session, group string, from, to int) bool {
 	if m.memberLost(group, from, to) {
 		return true

@@ -64,7 +64,7 @@ type conn struct {
 // request is a packet of a client that was answered.
 type request struct{ sent, answered int }
 
-// session is a session of a client. It begins with a CONNACK without Session Present.
+// session is a session of a client. It starts with a CONNACK without Session Present.
 type session struct {
 	client     string
 	owner      *client

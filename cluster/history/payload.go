@@ -27,7 +27,7 @@ func Payload(name string, size int) []byte {
 	return b
 }
 
-// checksum returns the checksum of b without the checksum itself, which begins at at.
+// checksum returns the checksum of b without the checksum itself, which starts at at.
 func checksum(b []byte, at int) uint32 {
 	return crc32.Update(crc32.ChecksumIEEE(b[:at]), crc32.IEEETable, b[at+8:])
 }

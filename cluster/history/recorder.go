@@ -49,7 +49,7 @@ func (r *Recorder) History() History {
 }
 
 // Conn returns a recorder for a new connection of a client to a node. For the client of a tenant,
-// clientID begins with the tenant's prefix, and the recorder puts that before its topics too.
+// clientID starts with the tenant's prefix, and the recorder puts that before its topics too.
 func (r *Recorder) Conn(clientID, node string) *ConnRecorder {
 	r.mu.Lock()
 	defer r.mu.Unlock()

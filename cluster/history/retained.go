@@ -32,8 +32,8 @@ func (c *checker) checkRetained() {
 }
 
 // writes returns the writes of each topic. Each transmission is a write, because each may have
-// taken effect. A transmission that continues an exchange of QoS 2 is a write from the beginning of
-// the exchange on.
+// taken effect. A transmission that continues an exchange of QoS 2 is a write from the start of the
+// exchange on.
 func (c *checker) writes() map[string][]*write {
 	all := make(map[string][]*write)
 	for _, m := range c.order {

@@ -110,8 +110,8 @@ func (m *model) losesAllBetween(from, to int) bool {
 // storeFaults are the faults during which a single broker cannot write to its store.
 var storeFaults = []string{"full-disk", "slow-disk", "disk-error", "no-descriptors"}
 
-// endsWhileStoreFails reports whether a connection had begun when the store failed or began while
-// it did, and whether the broker has ended before the next calm.
+// endsWhileStoreFails reports whether a connection had started when the store failed or started
+// while it did, and whether the broker has ended before the next calm.
 func (m *model) endsWhileStoreFails(k *conn) bool {
 	for _, fault := range m.faults {
 		if !slices.Contains(storeFaults, m.h[fault].Fault) {

@@ -65,6 +65,7 @@ func ownClusters(b *bus, nodes int) (all []shoal.Cluster) {
 }
 
 func TestOwnReplicator(t *testing.T) {
+	longtest.Only(t, "new nodes join in real time, and TestCluster runs the same suite")
 	t.Parallel()
 	replicatortest.Run(t, func(_ *testing.T, nodes int) []shoal.Cluster {
 		return ownClusters(newBus(), nodes)

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/internal/base/wrapped"
+	"github.com/shoalmq/shoal/internal/base/clusterapi"
 )
 
 // testJoin adds a third and a fourth node to a running cluster.
@@ -73,7 +73,7 @@ func testSnapshot(t *testing.T, first, late *node) {
 	self, _ := first.Self() // it has worked before
 	switch {
 	case restores > 0:
-	case self.Attributes[wrapped.AttributeLevels] != "" && first.machine.countSnapshots() == 0:
+	case self.Attributes[clusterapi.AttributeLevels] != "" && first.machine.countSnapshots() == 0:
 		t.Error("package cluster has got no snapshot: a wrapper does not pass Snapshot on, or " +
 			"Config.SnapshotBytes is too large for this test")
 	default:

@@ -51,7 +51,7 @@ func (m *machine) advance(index uint64) {
 	m.index = index
 }
 
-// enter begins a call that must be on the goroutine of Apply. It records an error if there is
+// enter starts a call that must be on the goroutine of Apply. It records an error if there is
 // another such call at the same time.
 func (m *machine) enter() (leave func()) {
 	m.mu.Lock()

@@ -2,8 +2,8 @@
 //
 //	go install github.com/shoalmq/shoal/cmd/shoal@latest
 //
-// It reads flags, environment variables and a YAML file, which may be one of comqtt. With any
-// setting of a node, such as -node-name, it is a node. -h lists the flags.
+// It reads flags, environment variables and a YAML file, which may be a comqtt configuration. Any
+// cluster setting, such as -node-name, makes it a cluster node. -h lists the flags.
 package main
 
 import (

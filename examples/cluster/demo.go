@@ -2,87 +2,76 @@ package main
 
 import (
 	"context"
+	"crypto/rand"
+	"encoding/hex"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"net"
-	"net/http"
+	"os"
 	"path/filepath"
+	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/admin"
 	"github.com/shoalmq/shoal/cluster"
-	"github.com/shoalmq/shoal/internal/base/secrets"
 )
 
-// demo is a cluster in one process, with a dashboard. Its nodes talk through sockets, like nodes on
-// different machines. This file uses only the public API, so you can copy it.
+// demo is a cluster in one process. Its nodes talk through sockets, like nodes on different
+// machines.
 type demo struct {
-	addresses []string     // for MQTT clients, one for each node, such as "127.0.0.1:1883"
-	dir       string       // for the data
-	dashboard net.Listener // for HTTP
-	token     admin.Token  // logs an operator in to the dashboard
-	tokenFile string       // where shoalctl finds the token; it may be empty
-
-	log *slog.Logger
-	// quietLog is for the cluster's events on all nodes but the first, which tells the same.
-	quietLog *slog.Logger
+	addresses []string // for MQTT clients, one for each node
+	dashboard string   // the address of the dashboard, unless it is in use
+	dir       string   // for the data; empty for a temporary directory
+	log       slog.Handler
+	out       io.Writer // for the hints to the user
 }
 
-// run serves clients until ctx ends. It calls ready when they can connect.
-func (d demo) run(ctx context.Context, ready func()) (err error) {
-	var brokers []*shoal.Broker
-	defer func() { err = errors.Join(err, shutDown(ctx, brokers)) }()
+const hints = `
+The dashboard: %s
 
-	// The first node creates the cluster, and the others join it.
-	var join []string
-	secret := secrets.New() // so that no other process can join
-	clusterLog := d.log
-	for i, address := range d.addresses {
-		name := nodeName(i)
-		dir := filepath.Join(d.dir, name)
-		node := cluster.New(cluster.Config{
-			Name:            name,
-			Dir:             filepath.Join(dir, "raft"),
-			Bootstrap:       i == 0,
-			Join:            join,
-			GossipPort:      cluster.AnyPort,
-			Secrets:         []string{secret},
-			ServerReference: address,
-			Logger:          clusterLog,
-		})
-		b, err := shoal.New(
-			shoal.WithCluster(node),
-			shoal.WithListen("tcp://"+address),
-			shoal.WithAnonymous(),
-			shoal.WithLogger(d.log),
-		)
-		if err != nil {
+One broker, three nodes. Subscribe at one node, publish at another:
+
+    mosquitto_sub -h %s -t 'hello/#' -q 1 -v
+    mosquitto_pub -h %s -t hello/shoal -m 'hello' -q 1
+
+Ctrl-C ends it.
+
+`
+
+// run serves clients until ctx ends.
+func (d demo) run(ctx context.Context) (err error) {
+	if err := checkFree(d.addresses); err != nil {
+		return err
+	}
+	log := newLogger(d.log, slog.LevelInfo)
+	log.Info("shoal initializing: three nodes in one process")
+	log.Info("all clients on this machine are accepted: there is no authentication in this example")
+	if d.dir == "" {
+		if d.dir, err = os.MkdirTemp("", "shoal-"); err != nil {
 			return err
 		}
-		if err := b.Start(ctx); err != nil {
-			return fmt.Errorf("node %s, data in %s: %w", name, dir, err)
-		}
-		brokers = append(brokers, b)
-		join = append(join, node.Addr())
-		clusterLog = d.quietLog
+		defer func() { err = errors.Join(err, os.RemoveAll(d.dir)) }()
+		log.Info("the data is temporary and is deleted when the program ends; -data-dir keeps it",
+			"dir", d.dir)
+	} else {
+		log.Info("storage", "dir", d.dir)
 	}
 
-	// The dashboard of any node shows the whole cluster.
-	handler, err := admin.New(admin.Config{
-		Broker:    brokers[0],
-		Tokens:    []admin.Token{d.token},
-		TokenFile: d.tokenFile,
-		Logger:    d.log,
-	})
+	brokers, err := d.startNodes(ctx, log)
+	defer func() { err = errors.Join(err, shutDown(brokers)) }()
 	if err != nil {
 		return err
 	}
-	server := &http.Server{Handler: handler, ReadTimeout: 10 * time.Second}
-	go func() { _ = server.Serve(d.dashboard) }() // until Close
-	defer func() { _ = server.Close() }()
+	// The dashboard of any node shows the whole cluster.
+	server, link, err := serveDashboard(brokers[0], d.dashboard, d.dir, log)
+	if err != nil {
+		return err
+	}
+	defer server.Close()
 
 	// Start does not wait for the other nodes. Ready does.
 	for _, b := range brokers {
@@ -91,16 +80,59 @@ func (d demo) run(ctx context.Context, ready func()) (err error) {
 		}
 	}
 	if ctx.Err() == nil {
-		ready()
+		log.Info("shoal server started")
+		asFlags := strings.NewReplacer(":", " -p ").Replace
+		first, last := d.addresses[0], d.addresses[len(d.addresses)-1]
+		fmt.Fprintf(d.out, hints, link, asFlags(first), asFlags(last))
 	}
 	<-ctx.Done()
-	d.log.Info("draining; a second signal stops at once")
+	log.Info("draining; a second signal stops at once")
 	return nil
 }
 
-// shutDown stops all nodes together, even if ctx has ended. They store their sessions first.
-func shutDown(ctx context.Context, brokers []*shoal.Broker) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 20*time.Second)
+// startNodes starts a node for each address. It returns those that run, even if it returns an
+// error.
+func (d demo) startNodes(ctx context.Context, log *slog.Logger) ([]*shoal.Broker, error) {
+	var (
+		brokers    []*shoal.Broker
+		join       []string // the nodes find each other by gossip, starting from these addresses
+		secret     = newSecret()
+		clusterLog = log
+	)
+	for i, address := range d.addresses {
+		name := fmt.Sprintf("c%02d", i+1)
+		node := cluster.New(cluster.Config{
+			Name:            name,
+			Dir:             filepath.Join(d.dir, name, "raft"),
+			Bootstrap:       i == 0, // the first node creates the cluster, and the others join it
+			Join:            join,
+			GossipPort:      cluster.AnyPort,
+			Secrets:         []string{secret}, // so that no other process can join
+			ServerReference: address,
+			Logger:          clusterLog,
+		})
+		b, err := shoal.New(
+			shoal.WithCluster(node),
+			shoal.WithListen("tcp://"+address),
+			shoal.WithAnonymous(),
+			shoal.WithLogger(log),
+		)
+		if err == nil {
+			err = b.Start(ctx)
+		}
+		if err != nil {
+			return brokers, fmt.Errorf("node %s, data in %s: %w", name, d.dir, err)
+		}
+		brokers = append(brokers, b)
+		join = append(join, node.Addr())
+		clusterLog = newLogger(d.log, slog.LevelWarn) // the first node reports the same events
+	}
+	return brokers, nil
+}
+
+// shutDown stops all nodes together. They store their sessions first.
+func shutDown(brokers []*shoal.Broker) error {
+	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
 	errs := make([]error, len(brokers))
 	var wg sync.WaitGroup
@@ -111,4 +143,24 @@ func shutDown(ctx context.Context, brokers []*shoal.Broker) error {
 	return errors.Join(errs...)
 }
 
-func nodeName(i int) string { return fmt.Sprintf("c%02d", i+1) }
+func newSecret() string {
+	key := make([]byte, 32)
+	_, _ = rand.Read(key) // it never fails
+	return hex.EncodeToString(key)
+}
+
+// checkFree reports a port that is in use before any node has started, or has written data.
+func checkFree(addresses []string) error {
+	for _, address := range addresses {
+		l, err := net.Listen("tcp", address)
+		if errors.Is(err, syscall.EADDRINUSE) {
+			return fmt.Errorf("%s is already in use by another program: stop it, or choose other "+
+				"ports with cmd/shoal", address)
+		}
+		if err != nil {
+			return err
+		}
+		_ = l.Close()
+	}
+	return nil
+}

@@ -9,6 +9,7 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -16,6 +17,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/testcache"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
 	"github.com/shoalmq/shoal/packets"
@@ -83,11 +85,10 @@ var examples = map[string]way{
 	"embed":   {line: "embed -listen tcp://:1883", ready: silent, isLocal: true},
 	"hooks":   {line: "hooks", ready: silent, isLocal: true},
 	"minimal": {line: "minimal", ready: silent, isLocal: true},
-	"single":  {line: "single", isLocal: true},
 	"storage": {line: "storage", ready: silent, isLocal: true},
 	"node":    {line: "SHOAL_CLUSTER_SECRET=" + secret + " node -address HOME_IP", ready: serving},
 
-	"quickstart": {line: "quickstart -ip HOME_IP", refusal: "there is no secret"},
+	"quickstart": {line: "quickstart HOME_IP", refusal: "there is no secret"},
 	"discovery": {
 		line: "discovery -name c1 -mqtt :1883", ready: serving, isLocal: true, prepare: startTwoNodes,
 	},
@@ -177,12 +178,14 @@ func buildPrograms(t *testing.T) string {
 // However Shoal is started, a stranger on another machine gets in only where somebody has asked for
 // that.
 func TestStrangersStayOut(t *testing.T) {
+	longtest.Only(t, "it links every example")
 	t.Parallel()
 	bin := buildPrograms(t)
 	programs, err := os.ReadDir(bin)
 	require.NoError(t, err)
 	for _, p := range programs {
-		if p.Name() != "shoal" && p.Name() != "history" { // which ends at once, and has no fixed port
+		// The last two end by themselves, and use a random port on loopback.
+		if !slices.Contains([]string{"shoal", "history", "edge"}, p.Name()) {
 			require.Contains(t, examples, p.Name(), "each example needs a way")
 		}
 	}

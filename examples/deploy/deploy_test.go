@@ -1,3 +1,5 @@
+//go:build integration
+
 package deploy_test
 
 import (
@@ -14,13 +16,11 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.yaml.in/yaml/v3"
 
-	"github.com/shoalmq/shoal/internal/base/secrets"
+	"github.com/shoalmq/shoal/internal/base/clusterapi"
 	"github.com/shoalmq/shoal/internal/server/config"
 )
 
-var secret = secrets.New()
-
-var program = config.Program{Name: "cluster", Cluster: true}
+var secret = clusterapi.NewSecret()
 
 // requireGood checks that the program accepts a configuration without warnings.
 func requireGood(t *testing.T, text string, env ...string) *config.Loaded {
@@ -31,8 +31,9 @@ func requireGood(t *testing.T, text string, env ...string) *config.Loaded {
 		require.NoError(t, os.WriteFile(path, []byte(text), 0o600))
 		args = []string{"-conf", path}
 	}
-	l, err := config.Load(program, args, env, new(bytes.Buffer))
+	l, err := config.Load(args, env, new(bytes.Buffer))
 	require.NoError(t, err, text)
+	require.True(t, l.IsNode)
 	require.Empty(t, l.Notes)
 	require.Empty(t, l.Dead)
 	return l

@@ -12,7 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/shoalmq/shoal/internal/base/secrets"
+	"github.com/shoalmq/shoal/internal/base/clusterapi"
 )
 
 func TestHelm(t *testing.T) {
@@ -84,7 +84,7 @@ func TestHelmUpgradeRestartsWhatIsChanged(t *testing.T) {
 	require.NotEqual(t, before, template("config.limits.connections=5"))
 	require.NotEqual(t, before, template("token.value=other"))
 	require.NotEqual(t, template("files.users=ann"), template("files.users=bob"))
-	require.NotEqual(t, before, template("clusterSecret.value="+secret+" "+secrets.New()))
+	require.NotEqual(t, before, template("clusterSecret.value="+secret+" "+clusterapi.NewSecret()))
 	require.Equal(t, before, template("replicaCount=5"), "adding nodes restarts none")
 }
 

@@ -52,7 +52,7 @@ func (s *site) write(name, text string) {
 	require.NoError(s.t, os.WriteFile(filepath.Join(s.dir, name), []byte(text), 0o600))
 }
 
-// start runs a command line on a host. The line may begin with variables, and HOME_IP stands for
+// start runs a command line on a host. The line may start with variables, and HOME_IP stands for
 // the address of the machine that runs Shoal.
 func (s *site) start(host int, line string) *programtest.Process {
 	words := strings.Fields(strings.ReplaceAll(line, "HOME_IP", s.net.IP(home)))

@@ -1,5 +1,5 @@
-// Command embed is a program with an MQTT broker inside. It is also a client of its own broker,
-// without a network connection, and answers each message to ping with one to pong.
+// Command embed is an application with an MQTT broker inside. It is also a client of its own
+// broker, without a network connection, and answers each message to ping with one to pong.
 package main
 
 import (
@@ -31,7 +31,7 @@ func main() {
 		log.Fatal(err)
 	}
 
-	// The program publishes and subscribes without a network connection.
+	// The application publishes and subscribes without a network connection.
 	pings, err := b.Subscribe(ctx, []string{"ping"}, shoal.SubscribeOptions{QoS: 1})
 	if err != nil {
 		log.Fatal(err)

@@ -22,7 +22,8 @@ func TestAnswersPings(t *testing.T) {
 	p.Await(t, "listening")
 	c := programtest.Connect(t, port, "c", false)
 	c.Subscribe(1, "pong")
-	// A retained ping is answered even if the program has not subscribed yet.
+	// A retained ping is answered even if the application has not subscribed
+	// yet.
 	c.PublishRetained(1, "ping", "hello")
 	c.ExpectPublish("pong", "hello")
 	c.Disconnect()

@@ -127,7 +127,7 @@ func (f *fleet) saveReadings(ctx context.Context, batch []shoal.Message) error {
 		}
 		tenant, topic := shoal.SplitTenant(m.TopicName)
 		rows.Queue(`INSERT INTO readings VALUES ($1, $2, $3, $4, $5) ON CONFLICT (id) DO NOTHING`,
-			m.ID(), tenant, strings.Split(topic, "/")[1], m.Time(), m.Payload)
+			m.ID(), tenant, strings.Split(topic, "/")[1], m.Created(), m.Payload)
 	}
 	return f.db.SendBatch(ctx, &rows).Close()
 }

@@ -24,7 +24,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/clustertest"
-	"github.com/shoalmq/shoal/internal/base/secrets"
+	"github.com/shoalmq/shoal/internal/base/clusterapi"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/internal/testkit/programtest"
@@ -42,7 +42,7 @@ var program = &programtest.Binary{Name: "fleet", Main: func(args []string) int {
 
 func TestMain(m *testing.M) { programtest.Main(m, program) }
 
-// site is three nodes of the program.
+// site is three nodes of the application.
 type site struct {
 	dial          func(node int) (net.Conn, error)
 	command       func(node int, path string) (reply string)
@@ -132,7 +132,7 @@ func startProcesses(t testing.TB) *processes {
 	if runtime.GOOS != "linux" {
 		t.Skip("it needs several addresses of the loopback interface")
 	}
-	p := &processes{t: t, database: testservers.Postgres(t), dir: t.TempDir(), token: secrets.New()}
+	p := &processes{t: t, database: testservers.Postgres(t), dir: t.TempDir(), token: clusterapi.NewSecret()}
 	network := fmt.Sprintf("127.%d.%d.", 1+rand.IntN(250), rand.IntN(250))
 	for node := range 3 {
 		p.addresses = append(p.addresses, network+strconv.Itoa(node+1))
@@ -310,6 +310,7 @@ func awaitProblem(t *testing.T, b *shoal.Broker, text string) {
 }
 
 func TestEachOptionThatOneNodeLacksIsNamed(t *testing.T) {
+	longtest.Only(t, "it starts a cluster for each option")
 	server := testservers.Postgres(t)
 	create := func(without int) (*fleet, []shoal.Option) {
 		f, err := newFleet(t.Context(), urlOf(server))

@@ -12,7 +12,8 @@ import (
 
 // pages are the guides whose code is in examples.
 var pages = []string{
-	"access.md", "bridges.md", "embedding.md", "extending.md", "migrating.md", "redis.md",
+	"access.md", "bridges.md", "embedding.md", "extending.md", "migrating.md", "origin.md",
+	"redis.md",
 }
 
 // The Go code of the guides is in this package or in another example, word for word except for its

@@ -20,7 +20,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster"
 	"github.com/shoalmq/shoal/cluster/clustertest/memnet"
-	"github.com/shoalmq/shoal/internal/base/secrets"
+	"github.com/shoalmq/shoal/internal/base/clusterapi"
 	"github.com/shoalmq/shoal/storage/disk"
 )
 
@@ -150,7 +150,7 @@ func mistakesInClusters(t *testing.T) map[string]string {
 	key := func(b byte) node {
 		return func(c *cluster.Config) { c.GossipKeys = [][]byte{bytes.Repeat([]byte{b}, 32)} }
 	}
-	secret := func(c *cluster.Config) { c.Secrets = []string{secrets.New()} }
+	secret := func(c *cluster.Config) { c.Secrets = []string{clusterapi.NewSecret()} }
 	return map[string]string{
 		"different `Secrets`":     logOf(t, soon, secret, secret), //nolint:gocritic // two alike
 		"no node has `Bootstrap`": logOf(t, soon, plain, plain),   //nolint:gocritic // two alike

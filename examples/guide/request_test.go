@@ -35,7 +35,7 @@ func answerAll(t *testing.T, b *shoal.Broker, filter string) {
 	}()
 }
 
-// A Request crosses a bridge only with the rules that docs/bridges.md names.
+// A Request crosses a bridge only with the rules that docs/edge.md names.
 func TestRequestThroughABridge(t *testing.T) {
 	guide := mqtt.Config{
 		Out: []mqtt.Rule{{Filter: "devices/+/request", RemotePrefix: "site-7/"}},

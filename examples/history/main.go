@@ -1,4 +1,4 @@
-// Command history shows a dashboard that comes late, and reads what it has missed from a stream.
+// Command history shows a dashboard that connects late, and reads what it has missed from a stream.
 //
 //	go run ./examples/history
 //

@@ -1,42 +1,32 @@
 package main
 
 import (
-	"context"
 	"testing"
 	"testing/synctest"
 
-	"github.com/eclipse/paho.golang/paho"
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/clustertest"
 )
 
-func TestReadingSurvivesItsNode(t *testing.T) {
+func TestMessageSurvivesItsNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		saved := make(chan string) // blocks like a slow database, until the test reads it
-		save := func(ctx context.Context, m shoal.Message) error {
-			select {
-			case saved <- string(m.Payload):
-				return nil
-			case <-ctx.Done():
-				return ctx.Err()
-			}
-		}
-		options := func(int) []shoal.Option { return service(save) }
-		c := clustertest.New(t, 3, clustertest.WithBroker(options))
+		c, ctx := clustertest.New(t, 3), t.Context()
+		filters, durable := []string{"door"}, shoal.SubscribeOptions{Name: "backend"}
 
-		door := paho.NewClient(paho.ClientConfig{Conn: c.Dial(t, 0)})
-		_, err := door.Connect(t.Context(), &paho.Connect{
-			ClientID: "door", Username: "door", Password: []byte("secret"),
-			UsernameFlag: true, PasswordFlag: true,
-		})
+		first := c.Node(0).Broker()
+		sub, err := first.Subscribe(ctx, filters, durable)
 		require.NoError(t, err)
-		reading := &paho.Publish{Topic: "readings/door", QoS: 1, Payload: []byte("open")}
-		_, err = door.Publish(t.Context(), reading)
-		require.NoError(t, err)
+		require.NoError(t, sub.Close()) // the subscriber goes offline
+		open := shoal.Message{TopicName: "door", Payload: []byte("open"), QoS: 1}
+		require.NoError(t, first.Publish(ctx, open))
+		c.Kill(0)
 
-		c.Kill(0) // the node that has acknowledged the reading
-		require.Equal(t, "open", <-saved)
+		sub, err = c.Node(1).Broker().Subscribe(ctx, filters, durable)
+		require.NoError(t, err)
+		m, err := sub.Next(ctx)
+		require.NoError(t, err)
+		require.Equal(t, "open", string(m.Payload))
 	})
 }

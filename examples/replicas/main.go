@@ -1,4 +1,4 @@
-// Command replicas is a service with a broker inside, which runs as any number of identical
+// Command replicas is a service with a broker inside, which runs as any number of stateless
 // replicas without disks. It confirms each reading of a sensor. docs/redis.md explains it.
 package main
 
@@ -41,8 +41,8 @@ func serve(args []string) error {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
 
-	// The broker refuses work before the kernel would kill the replica. Go collects garbage before
-	// that, so that garbage alone makes the broker refuse nothing.
+	// The broker refuses work before the kernel would kill the replica. Go's memory limit is lower,
+	// so garbage alone never makes the broker refuse work.
 	container, _ := shoal.ContainerMemoryLimit() // 0 means no limit
 	memoryLimit := container / 10 * 9
 	if memoryLimit > 0 && os.Getenv("GOMEMLIMIT") == "" {

@@ -21,6 +21,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/programtest"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
 	"github.com/shoalmq/shoal/internal/transport/client"
@@ -166,6 +167,7 @@ func (l *load) awaitProgress(t *testing.T) int {
 
 // The service is scaled, rolled and killed under load, and loses nothing that it has acknowledged.
 func TestDeploys(t *testing.T) {
+	longtest.Only(t, "it deploys several processes in real time")
 	ports := programtest.FreePorts(t, 2*mostReplicas)
 	d := &deployment{t: t, mqtt: ports[:mostReplicas], http: ports[mostReplicas:], env: []string{
 		"REDIS_URL=redis://" + testservers.Redis(t).Addr(),

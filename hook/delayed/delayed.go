@@ -13,7 +13,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/base/memory"
-	"github.com/shoalmq/shoal/internal/base/startup"
+	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -47,7 +47,7 @@ type Publisher struct {
 	changed  chan struct{} // the schedule has
 	numbers  atomic.Uint64 // for IDs
 
-	state  *startup.State // loaded when table is set, and the schedule has its messages
+	state  *inventory.Startup // loaded when table is set, and the schedule has its messages
 	table  *shoal.Table
 	broker *shoal.Broker  // set with table
 	memory *memory.Budget // set with table
@@ -62,7 +62,7 @@ func New(c Config) (*Publisher, error) {
 	c.MaxDelay = cmp.Or(c.MaxDelay, 4_294_967*time.Second)
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	return &Publisher{
-		cfg: c, changed: make(chan struct{}, 1), state: startup.New(errNotRunning),
+		cfg: c, changed: make(chan struct{}, 1), state: inventory.NewStartup(errNotRunning),
 		schedule: new(schedule),
 	}, nil
 }

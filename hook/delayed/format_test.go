@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/internal/broker/recheck"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/testkit/formattest"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -36,12 +36,18 @@ func TestFormat(t *testing.T) {
 		read, err = decode(shoal.Record{Key: m.ID, Value: f.Bytes("message of a tenant", value)})
 		require.NoError(t, err)
 		require.Equal(t, m, read)
-		m.login = &recheck.Login{
+		m.login = &access.StoredLogin{
 			Name: "user", Realm: "realm", ClientID: "id", MountPoint: "mount", IsWhole: true,
 		}
 		value, err = m.encode()
 		require.NoError(t, err)
 		read, err = decode(shoal.Record{Key: m.ID, Value: f.Bytes("message with a login", value)})
+		require.NoError(t, err)
+		require.Equal(t, m, read)
+		m.Message.User = "user"
+		value, err = m.encode()
+		require.NoError(t, err)
+		read, err = decode(shoal.Record{Key: m.ID, Value: f.Bytes("message with a user", value)})
 		require.NoError(t, err)
 		require.Equal(t, m, read)
 		f.Text("table", tableName)

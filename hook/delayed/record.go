@@ -10,7 +10,8 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/base/codec"
-	"github.com/shoalmq/shoal/internal/broker/recheck"
+	"github.com/shoalmq/shoal/internal/broker/access"
+	"github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -22,10 +23,11 @@ type Message struct {
 	ID      string
 	Due     time.Time
 	Key     string        // that its publisher has given it, or ""
-	Message shoal.Message // with its Publisher
+	Message shoal.Message // with its Publisher and its User
 
-	// login is nil for a message of the program, and for one that was stored below format level 10.
-	login *recheck.Login
+	// login is nil for a message of the application, and for one that was stored below format level
+	// 10.
+	login *access.StoredLogin
 }
 
 // tenant returns the tenant for which the message counts, or "".
@@ -50,11 +52,23 @@ func idOf(client *shoal.ClientInfo, key string) string {
 	return fmt.Sprintf("%.12x", sha256.Sum256(b))
 }
 
+// due returns the message as it is published. Its publisher is then the application, so a key is
+// replaced by one that also stands for the client. Otherwise the keys of two clients could collide.
+func (m *Message) due() shoal.Message {
+	due := m.Message
+	list := due.Properties.UserProperties
+	keyed := session.Keyed{Publisher: due.Publisher, UserProperties: list}
+	if id, hasKey := keyed.ID(); hasKey {
+		due.Properties.UserProperties = session.WithKey(list, session.KeyFor(id.Bytes(), list))
+	}
+	return due
+}
+
 const recordVersion = 1
 
 // encode returns the value of a record: the version, the time in Unix nanoseconds, the ClientID,
 // the key, and the message as a PUBLISH of MQTT 5. Up to format level 9, the name of a tenant could
-// follow. Now an empty name and the login follow, which earlier releases ignore.
+// follow. Now an empty name, the login and the user follow, which earlier releases ignore.
 func (m *Message) encode() ([]byte, error) {
 	b := codec.AppendUint([]byte{recordVersion}, uint64(m.Due.UnixNano()))
 	b = codec.AppendString(codec.AppendString(b, m.Message.Publisher), m.Key)
@@ -73,6 +87,9 @@ func (m *Message) encode() ([]byte, error) {
 			b = codec.AppendString(b, text)
 		}
 		b = codec.AppendBool(b, l.IsWhole)
+		if m.Message.User != "" {
+			b = codec.AppendString(b, m.Message.User)
+		}
 	}
 	return b, err
 }
@@ -88,9 +105,12 @@ func decode(record shoal.Record) (Message, error) {
 	rest, err := decodePublish(&p, r.Rest())
 	r = codec.NewReader(rest)
 	if _ = r.String(); r.More() {
-		m.login = &recheck.Login{
+		m.login = &access.StoredLogin{
 			Name: r.String(), Realm: r.String(), ClientID: r.String(), MountPoint: r.String(),
 			IsWhole: r.Bool(),
+		}
+		if r.More() {
+			m.Message.User = r.String()
 		}
 		err = cmp.Or(err, r.Err())
 	}

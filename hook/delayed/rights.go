@@ -6,16 +6,17 @@ import (
 	"slices"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/internal/broker/recheck"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 )
 
-// loginOf returns what is stored of the publisher of a message. p is nil for the program.
-func loginOf(p *shoal.Principal) *recheck.Login {
+// loginOf returns what is stored of the publisher of a message. p is nil for the
+// application.
+func loginOf(p *shoal.Principal) *access.StoredLogin {
 	if p == nil {
 		return nil
 	}
-	l := &recheck.Login{Name: p.Name, ClientID: p.ClientID, MountPoint: p.MountPoint}
+	l := &access.StoredLogin{Name: p.Name, ClientID: p.ClientID, MountPoint: p.MountPoint}
 	l.IsWhole = p.Data == nil && len(p.Attributes)+len(p.Groups) == 0 && p.Expires.IsZero() &&
 		p.Limits == nil
 	if p.Realm != nil {
@@ -33,7 +34,7 @@ func authorize(ctx context.Context, b *shoal.Broker, m *Message) error {
 	err := inventory.Of(b).AuthorizeDelayed(ctx, *m.login, m.Message.Publisher, m.Message.TopicName,
 		m.Message.QoS, m.Message.Retain)
 	if err != nil && wasRestoring {
-		return fmt.Errorf("%w: a restore has begun, which may bring its user", shoal.ErrTryAgain)
+		return fmt.Errorf("%w: a restore has started, which may bring its user", shoal.ErrTryAgain)
 	}
 	return err
 }
@@ -43,8 +44,8 @@ func isRestoring(ctx context.Context, b *shoal.Broker) bool {
 	return n > 0 || err != nil
 }
 
-// revoke cancels the messages of a user, also those that this node is still writing.
-func (p *Publisher) revoke(ctx context.Context, u recheck.User) error {
+// revoke cancels the messages of a user, including those that this node is still writing.
+func (p *Publisher) revoke(ctx context.Context, u access.User) error {
 	if err := p.state.Await(ctx); err != nil {
 		return err
 	}

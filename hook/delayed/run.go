@@ -11,7 +11,8 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/broker/tenancy"
+	"github.com/shoalmq/shoal/internal/broker/access"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -20,7 +21,8 @@ const (
 	// A batch is published and then deleted, so a failure repeats no more than one.
 	batchLen   = 256
 	batchBytes = 8 << 20
-	// batchTime is the time after which the rights to no further message of a batch are checked.
+	// batchTime is the time after which the permissions to no further message of a batch are
+	// checked.
 	batchTime = 500 * time.Millisecond
 	// retryInterval is the pause before a message is published again that the broker has refused.
 	retryInterval = time.Second
@@ -46,7 +48,7 @@ func (p *Publisher) service() shoal.Service {
 	return shoal.Service{Name: inventory.DelayedService, Run: p.run}
 }
 
-// Run is needed only if the broker has got [Publisher.Handle] instead of [Publisher.Option]. It
+// Run is needed only if the broker was given [Publisher.Handle] instead of [Publisher.Option]. It
 // runs the Publisher until ctx ends or the broker stops.
 func (p *Publisher) Run(ctx context.Context, b *shoal.Broker) error {
 	if err := b.RunService(ctx, p.service()); err != nil {
@@ -156,7 +158,7 @@ func (p *Publisher) publishBatch(ctx context.Context, b *shoal.Broker, slots []*
 		deletion := shoal.Record{Key: r.Key, Version: r.Version}
 		due = append(due, &dueMessage{Message: m, deletion: deletion})
 	}
-	// What has begun is finished, so that the next node does not publish it again.
+	// What has started is finished, so that the next node does not publish it again.
 	finishing, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 	defer context.AfterFunc(ctx, func() {
@@ -179,7 +181,7 @@ func (p *Publisher) publishBatch(ctx context.Context, b *shoal.Broker, slots []*
 		case errs.IsTemporary(m.denial):
 			refused = m.denial
 		case m.denial != nil:
-			p.cfg.Logger.Warn("a delayed message is dropped, because its user has lost the right to it",
+			p.cfg.Logger.Warn("a delayed message is dropped, because its user has lost the permission to publish it",
 				"topic", m.Message.Message.TopicName, "client_id", m.Message.Message.Publisher,
 				"user", m.login.Name)
 			done = append(done, m.deletion)
@@ -190,13 +192,13 @@ func (p *Publisher) publishBatch(ctx context.Context, b *shoal.Broker, slots []*
 		}
 	}
 	publishAll(finishing, b, plain, finish)
-	publishAll(tenancy.ForClient(finishing), b, ofTenants, finish)
+	publishAll(limits.ForClient(finishing), b, ofTenants, finish)
 	p.remove(finishing, done)
 	return last, refused
 }
 
-// authorizeAll checks the rights to the messages, concurrently for different publishers. It begins
-// no check after batchTime, or after turn has ended.
+// authorizeAll checks the permissions to the messages, concurrently for different publishers. It
+// starts no check after batchTime, or after turn has ended.
 func authorizeAll(turn, ctx context.Context, b *shoal.Broker, due []*dueMessage) {
 	byPublisher := make(map[string][]*dueMessage)
 	for _, m := range due {
@@ -226,9 +228,9 @@ func publishAll(ctx context.Context, b *shoal.Broker, due []*dueMessage,
 ) {
 	messages := make([]shoal.Message, len(due))
 	for i, m := range due {
-		messages[i] = m.Message.Message
+		messages[i] = m.due()
 	}
-	for i, err := range b.PublishBatch(ctx, messages) {
+	for i, err := range b.PublishBatch(access.ForUsers(ctx), messages) {
 		finish(due[i], err)
 	}
 }

@@ -42,8 +42,8 @@ func (c *schedule) amountWithout(tenant, id string) (others amount, replaced *sl
 	return others, nil
 }
 
-// checkTenant returns an error if the tenant of a message has no room for it beside the writes that
-// are queued. A message may always replace one that is as large. The caller holds writer.mu.
+// checkTenant returns an error if the tenant of a message has no space for it beside the writes
+// that are queued. A message may always replace one that is as large. The caller holds writer.mu.
 func (p *Publisher) checkTenant(w *write) error {
 	if w.tenant == "" {
 		return nil
@@ -66,7 +66,7 @@ func (p *Publisher) checkTenant(w *write) error {
 	return nil
 }
 
-// forTenants implements tenancy.Delayed.
+// forTenants implements limits.TenantDelayed.
 type forTenants struct{ p *Publisher }
 
 func (f forTenants) Count(tenant string) (messages, bytes int64) {

@@ -33,7 +33,7 @@ type write struct {
 func (w *write) size() int64 { return int64(len(w.record.Value)) + 128 }
 
 // writer stores the messages of this node's publishers in the order of their arrival. All that
-// arrive during one Put share the next one. Its goroutine runs while there are writes, also after
+// arrive during one Put share the next one. Its goroutine runs while there are writes, even after
 // Run has returned, because clients publish until the broker has stopped.
 type writer struct {
 	mu      sync.Mutex
@@ -49,7 +49,7 @@ type writer struct {
 	expected int
 }
 
-// enqueue adds a write as soon as there is room, and then calls accepted for its function done.
+// enqueue adds a write as soon as there is space, and then calls accepted for its function done.
 func (p *Publisher) enqueue(ctx context.Context, next write, accepted func() func(error)) error {
 	for {
 		progress, err := p.tryEnqueue(next, accepted)
@@ -84,7 +84,7 @@ func (p *Publisher) tryEnqueue(next write, accepted func() func(error)) (<-chan 
 		return w.progress, nil
 	case full:
 		return nil, refusal(packets.QuotaExceeded, "%d delayed messages with %d bytes wait, and there "+
-			"is no room for more", n, bytes)
+			"is no space for more", n, bytes)
 	}
 	next.done = accepted()
 	w.tenants.add(next.tenant, 1, int64(len(r.Value)))
@@ -180,7 +180,7 @@ func (w *writer) remove(n int) (gathered <-chan struct{}) {
 	return w.gathered
 }
 
-// writeBatch returns the result of each write. If there is no room for all of them, it writes each
+// writeBatch returns the result of each write. If there is no space for all of them, it writes each
 // half by itself, so that cancellations and replacements still succeed.
 func (p *Publisher) writeBatch(batch []write) []error {
 	err := p.put(batch)

@@ -10,8 +10,8 @@
 //	settle     the subscriber has acknowledged it; a child of receive
 //
 // The spans mark moments, and have no duration. Subscribers get the context of receive in
-// traceparent. A message without a valid traceparent is left alone, and begins no trace.
+// traceparent. A message without a valid traceparent is left alone, and starts no trace.
 //
 // The hook is an interceptor, so the broker copies every message and sends it from a goroutine of
-// its subscriber, which needs more processor time also for messages that are not traced.
+// its subscriber, which needs more processor time even for messages that are not traced.
 package oteltrace

@@ -8,18 +8,18 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/shoalmq/shoal/internal/base/advice"
 	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/setting"
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/broker/admission"
-	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/bans"
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/broker/retain"
 	"github.com/shoalmq/shoal/internal/broker/tables"
-	"github.com/shoalmq/shoal/internal/migrate/legacy"
+	"github.com/shoalmq/shoal/internal/migrate"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/state/fsm"
+	"github.com/shoalmq/shoal/internal/state/naming"
 	"github.com/shoalmq/shoal/internal/state/record"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/state/table"
@@ -58,7 +58,7 @@ func (sm *stateMachine) Apply(index uint64, node string, cmd []byte) any {
 
 var errHalted = errors.New("shoal: this node has met an entry of the log that it cannot read")
 
-// halt ends the service for good, because the state of this node would differ from that of the
+// halt ends the service permanently, because the state of this node would differ from that of the
 // others. It is called on Apply's goroutine, with the entry and the node that proposed it.
 func (n *clusterNode) halt(index uint64, from string, why error) {
 	if n.halted.Swap(true) {
@@ -67,7 +67,7 @@ func (n *clusterNode) halt(index uint64, from string, why error) {
 	n.Log().Error("this node cannot apply an entry of the replicated log, and serves no clients",
 		"node", n.Name(), "index", index, "from", from, "error", why)
 	if errors.Is(why, fsm.ErrSpool) {
-		n.Halt("the backlog of this node is damaged or cannot be read" + advice.RestartNode)
+		n.Halt("the backlog of this node is damaged or cannot be read" + errs.RestartNode)
 	} else {
 		n.Halt("this node cannot apply an entry of the replicated log; its own log says what to do")
 	}
@@ -97,7 +97,7 @@ func (sm *stateMachine) Admits(node membership.Node) error {
 	if isFirstRelease(node) {
 		return fmt.Errorf("shoal: node %s runs release %s, and this cluster has a later format: "+
 			"start it with the version of the others",
-			node.Name, legacy.Release)
+			node.Name, migrate.FirstRelease)
 	}
 	remedy := "start it without {WithStorage}"
 	if required == membership.SessionsInStore {
@@ -157,13 +157,9 @@ func (sm *stateMachine) NodeDown(index uint64, node membership.Node, successor s
 	n.HandledBatches().Forget(node.Name)
 	n.MemberChanged(node.Name)
 	if n.IsUp() {
-		n.Spawn(func() {
-			// While a restarted node replays the log, wills seem to be waiting that were
-			// published long ago.
-			if n.AwaitServing(n.Context()) == nil {
-				n.publishPendingWills()
-			}
-		})
+		// While a restarted node replays the log, wills seem to be waiting that were published long
+		// ago.
+		n.whenServing(n.publishPendingWills)
 	}
 }
 
@@ -218,7 +214,7 @@ const (
 	snapBan
 	_ // no longer used
 	_
-	snapMirrorIndex // see mirror.Writer.LastIndex
+	snapMirrorIndex // see persist.Mirror.LastIndex
 	snapTable       // a record of a table; from level 4 on
 )
 
@@ -235,7 +231,7 @@ func (sm *stateMachine) Snapshot() (func(io.Writer) error, error) {
 	retained := sm.b.RetainedStore().Snapshot(snapRetained)
 	var records [][]byte
 	for _, ban := range sm.b.BanList().Snapshot() {
-		records = append(records, admission.AppendBan([]byte{snapBan}, &ban))
+		records = append(records, bans.Append([]byte{snapBan}, &ban))
 	}
 	records = append(records, codec.AppendUint([]byte{snapMirrorIndex}, sm.Mirror().LastIndex()))
 	if sm.spool != nil {
@@ -272,8 +268,8 @@ func (sm *stateMachine) Restore(src io.Reader) error {
 	}
 	n.clearReplicated()
 	in := bufio.NewReader(src)
-	if legacy.IsSnapshot(in) {
-		state, err := legacy.Restore(in)
+	if migrate.IsFirstSnapshot(in) {
+		state, err := migrate.RestoreFirstLog(in)
 		n.State().Reset(0, 0)
 		n.migration.restore(state)
 		return err
@@ -317,7 +313,7 @@ func (n *clusterNode) restoreRecord(r *codec.Reader, restored *table.State) erro
 			n.b.RetainedStore().Restore(&m)
 		}
 	case snapBan:
-		ban := admission.ReadBan(r)
+		ban := bans.Read(r)
 		if r.Err() == nil {
 			n.b.BanList().Put(ban)
 		}
@@ -344,7 +340,7 @@ func (ob *stateObserver) ClientClaimed(node, clientID string, cleanStart bool) {
 	if node != n.Name() {
 		n.FenceClient(clientID, cleanStart)
 	}
-	if engine.IsOwnSession(clientID) {
+	if naming.IsReserved(clientID) {
 		n.b.ReservedIDs().SessionBegan()
 	}
 }
@@ -406,7 +402,7 @@ func (ob *stateObserver) StoreChanged() {
 
 // Retain implements fsm.Node. All nodes have the retained messages in memory, in the same order
 // (guarantee 6). After a restart, nodes get them from the replicated log, or from the store that
-// all nodes share, into which one of them writes them (package mirror).
+// all nodes share, into which one of them writes them (persist.Mirror).
 func (ob *stateObserver) Retain(index uint64, r *codec.Reader) any {
 	m := record.ReadMessage(r)
 	if r.Err() != nil {

@@ -56,15 +56,7 @@ func (n *clusterNode) ImportSessions(ctx context.Context, list []engine.Failover
 	for i := range own {
 		own[i].Stored = stored[own[i].ClientID]
 	}
-	if err := j.ifMember(func() {
-		n.failovers.add(&failover{
-			index: n.AppliedIndex(), failed: n.Name(), sessions: own, term: n.Term(),
-			coldStart: true, imported: true,
-		})
-	}); err != nil {
-		return err
-	}
-	if err := n.failovers.Await(ctx); err != nil {
+	if err := j.runColdStart(ctx, own, true); err != nil {
 		return err
 	}
 	for i := range own {

@@ -10,7 +10,6 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/limits"
-	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
@@ -33,7 +32,7 @@ func TestReplayThatWasAddedMeanwhileIsSent(t *testing.T) {
 	}
 	asked := false
 	n.b.Internals().Cfg.Compatibility.RetainedRights = true
-	n.b.Internals().Access.Authorize = func(context.Context, access.Request) error {
+	n.b.Internals().Cfg.Access.Authorize = func(context.Context, access.Request) error {
 		asked = true
 		replay("second")
 		return nil
@@ -77,22 +76,22 @@ func TestPhaseAdmits(t *testing.T) {
 	queued := fate{taken: true, queued: true}
 	collected := fate{taken: true, collected: true}
 	leaving := fate{leaving: true}
-	for p, want := range map[phase.Phase][2]fate{ // by its own, by a shared subscription
-		phase.Owned:        {queued, queued},
-		phase.Fetching:     {collected, leaving},
-		phase.Committing:   {queued, leaving},
-		phase.Restoring:    {collected, collected},
-		phase.Transferring: {queued, leaving},
-		phase.Moved:        {gone, gone},
-		phase.Evicted:      {gone, gone},
-		phase.Ended:        {gone, gone},
+	for p, want := range map[engine.Phase][2]fate{ // by its own, by a shared subscription
+		engine.PhaseOwned:        {queued, queued},
+		engine.PhaseFetching:     {collected, leaving},
+		engine.PhaseCommitting:   {queued, leaving},
+		engine.PhaseRestoring:    {collected, collected},
+		engine.PhaseTransferring: {queued, leaving},
+		engine.PhaseMoved:        {gone, gone},
+		engine.PhaseEvicted:      {gone, gone},
+		engine.PhaseEnded:        {gone, gone},
 	} {
 		for i, share := range []string{"", "$share/g/t"} {
 			t.Run(fmt.Sprint(p, share), func(t *testing.T) {
 				n := newTestNode(t)
 				s := n.newSession("client")
-				setPhase(s, phase.Owned)
-				enterPhase(s, phase.Transferring) // sets when
+				setPhase(s, engine.PhaseOwned)
+				enterPhase(s, engine.PhaseTransferring) // sets when
 				setPhase(s, p)
 				batch := n.b.NewBatch()
 				defer batch.Release()

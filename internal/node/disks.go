@@ -10,30 +10,30 @@ import (
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/broker/backlog"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/store/kv"
 )
 
 // Every node has the backlog of the whole cluster, so the smallest disk limits it. A node whose
-// disk has little room tells the others how much, several times a second. Each node then limits the
-// backlog to its present size and a part of that room, and so stops in time also between two
+// disk has little space tells the others how much, several times a second. Each node then limits
+// the backlog to its present size and a part of that space, and so stops in time also between two
 // reports.
 //
 // The disk of a witness limits the backlog only while the others need its vote. Until then it may
 // fill up, which stops nobody but the witness.
 
 const (
-	// roomRequest has the room of the sender's disk in bytes, 0 if there is none. From format level
-	// 11 on, the result of backlog.Limit.OwnRoom follows, which earlier releases ignore.
+	// roomRequest has the space of the sender's disk in bytes, 0 if there is none. From format
+	// level 11 on, the result of limits.Backlog.OwnRoom follows, which earlier releases ignore.
 	roomRequest = "room"
 	// littleRoom is more than a cluster fills between two checks of a large disk.
 	littleRoom   = 2 << 30
 	roomInterval = 250 * time.Millisecond
-	// growthInterval is the time between two looks at the backlog while a disk has little room.
+	// growthInterval is the time between two looks at the backlog while a disk has little space.
 	growthInterval = 25 * time.Millisecond
-	// growthShare is the room divided by the growth of the backlog that causes an early check.
+	// growthShare is the space divided by the growth of the backlog that causes an early check.
 	growthShare = 4 * bytesPerByte
-	// roomValid is how long a report counts. A node that is away does not limit the others.
+	// roomValid is how long a report counts. A node that is offline does not limit the others.
 	roomValid = 5 * time.Second
 	// bytesPerByte is the space that a new byte of backlog takes for a while: in the replicated
 	// log, in the log of the store, and in its files.
@@ -51,7 +51,7 @@ type disks struct {
 
 type diskLimit struct {
 	room, bytes int64
-	forQueues   int64 // see backlog.Limit.OwnRoom; only for other nodes
+	forQueues   int64 // see limits.Backlog.OwnRoom; only for other nodes
 	until       time.Time
 }
 
@@ -81,22 +81,15 @@ func (n *clusterNode) watchDisks() {
 		}
 		if min(room, had) < littleRoom {
 			report := codec.AppendUint(codec.AppendUint(nil, uint64(room)), uint64(forQueues))
-			for _, node := range n.OtherMembers() {
-				asking.Go(func() {
-					ctx, cancel := context.WithTimeout(n.Context(), time.Second)
-					defer cancel()
-					// After an error, the next report takes its place.
-					_, _ = n.Ask(ctx, node, roomRequest, report)
-				})
-			}
+			n.report(&asking, roomRequest, report)
 		}
 		had = room
 	}
 }
 
 // awaitDiskCheck waits for pause, and returns false if the node stops. It returns early if the
-// backlog takes much of a small room. A burst would otherwise reach the limit of the last check,
-// and be refused although the disk has room.
+// backlog takes much of a small space. A burst would otherwise reach the limit of the last check,
+// and be refused although the disk has space.
 func (n *clusterNode) awaitDiskCheck(pause time.Duration, room int64) bool {
 	if room >= littleRoom {
 		return n.Sleep(pause)
@@ -125,7 +118,7 @@ func (n *clusterNode) hearRoom(_ context.Context, from string, request []byte) (
 	return nil, r.Err()
 }
 
-// limitBacklog records the room of a node's disk, and applies the limit of the smallest one.
+// limitBacklog records the space of a node's disk, and applies the limit of the smallest one.
 func (n *clusterNode) limitBacklog(node string, room, forQueues int64) {
 	bytes, _ := n.b.Backlog().Bytes()
 	n.disks.mu.Lock()
@@ -139,10 +132,10 @@ func (n *clusterNode) limitBacklog(node string, room, forQueues int64) {
 	}
 }
 
-// record returns the limit of the smallest disk with little room, and what is known of all disks.
+// record returns the limit of the smallest disk with little space, and what is known of all disks.
 // bytes is the size of the backlog. The caller holds d.mu.
 func (d *disks) record(node string, isOwn bool, report diskLimit, bytes int64,
-) (least diskLimit, all backlog.Disks) {
+) (least diskLimit, all limits.Disks) {
 	now := time.Now()
 	if d.limits == nil {
 		d.limits = make(map[string]diskLimit)
@@ -158,7 +151,7 @@ func (d *disks) record(node string, isOwn bool, report diskLimit, bytes int64,
 		return l.room >= littleRoom || now.After(l.until)
 	})
 	least = diskLimit{room: math.MaxInt64}
-	all = backlog.Disks{Free: d.ownRoom, RoomElsewhere: math.MaxInt64}
+	all = limits.Disks{Free: d.ownRoom, RoomElsewhere: math.MaxInt64}
 	for _, l := range d.limits {
 		all.RoomElsewhere = min(all.RoomElsewhere, l.forQueues)
 		all.IsAnyFull = all.IsAnyFull || l.room == 0

@@ -6,9 +6,9 @@ import (
 	"math/rand/v2"
 
 	"github.com/shoalmq/shoal/internal/base/ack"
+	"github.com/shoalmq/shoal/internal/base/clock"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/base/uptime"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/table"
 	"github.com/shoalmq/shoal/internal/store/kv"
@@ -20,7 +20,7 @@ import (
 // majority. So after the loss of the majority, the store's lease ends, and one replica acquires it
 // and founds the next cluster. The others find that one in the store, and join it.
 //
-// The next cluster has a new replicated log, and begins with a cold start. Nothing of the earlier
+// The next cluster has a new replicated log, and starts with a cold start. Nothing of the earlier
 // log is kept: a replica that remains may lack its last entries, while the store has everything
 // that was acknowledged.
 //
@@ -71,7 +71,7 @@ func (s *storeLease) leaveCluster() {
 		return
 	}
 	n := s.n
-	n.SetStoreLease(uptime.Deadline{})
+	n.SetStoreLease(clock.Deadline{})
 	n.Log().Warn("the cluster of this replica has lost the lease of the store, and has ended",
 		"node", n.Name(), "generation", s.cluster.Generation)
 	endDiscard := s.gate.Discard()
@@ -94,7 +94,7 @@ func (s *storeLease) leaveCluster() {
 }
 
 // enterCluster makes this replica found a cluster, or join it. first is the generation with which
-// that cluster began.
+// that cluster started.
 func (s *storeLease) enterCluster(next lease.Cluster, first uint64, found bool) {
 	n := s.n
 	s.leaveCluster()
@@ -128,7 +128,7 @@ func (n *clusterNode) indexBase() uint64 {
 	return fsm.FirstEpochOf(n.Generation())
 }
 
-// resetState replaces the replicated state by the one with which a generation begins. No log is
+// resetState replaces the replicated state by the one with which a generation starts. No log is
 // being applied.
 func (n *clusterNode) resetState(generation uint64) {
 	for _, name := range n.OtherMembers() {

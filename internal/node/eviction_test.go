@@ -71,7 +71,7 @@ func (s *testNode) awaitingPubRec() *engine.Conn {
 func TestOutdatedSessionAnswersNothing(t *testing.T) {
 	for name, begin := range map[string]func(c *engine.Conn) (end func() bool){
 		"PUBCOMP": func(c *engine.Conn) func() bool {
-			c.Internals().HandlePubRel(engine.BatchFixture{B: c.Internals().B, Conn: c}.Build(), 1)
+			c.Internals().HandlePubRel(engine.BatchFixture{B: (*c.Internals().S).Internals().B, Conn: c}.Build(), 1)
 			return func() bool {
 				replicationOf(*c.Internals().S).Internals().Propose()
 				return len(c.Internals().WaitingAcks()) == 0
@@ -192,8 +192,8 @@ func TestSessionThatEndsOnAnEvictedNodeIsNotForgotten(t *testing.T) {
 	}
 }
 
-// Guarantee 8: the next failure holds the queues again. If it began between their release and the
-// end of run, it would rely on that run, and the queues would be held for ever.
+// Guarantee 8: the next failure holds the queues again. If it started between their release and the
+// end of run, it would rely on that run, and the queues would be held forever.
 func TestNoFailureBeginsBeforeReroutingHasEnded(t *testing.T) {
 	n := newTestNode(t, "x")
 	defer n.cancel()

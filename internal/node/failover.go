@@ -312,7 +312,7 @@ func (n *clusterNode) runFailover(f *failover) {
 	clientID := func(in *engine.FailoverSession) string { return in.ClientID }
 	for _, in := range inClientOrder(f.sessions, clientID) {
 		s := create(in)
-		s.SetTerm(f.term)
+		s.Place().SetTerm(f.term)
 		restored = append(restored, s)
 	}
 	if f.adoption != nil && f.failed == n.Name() { // no inherited route tells which messages wait
@@ -334,7 +334,7 @@ func (n *clusterNode) runFailover(f *failover) {
 		n.deliverHeld(h)
 	}
 	for _, s := range restored {
-		s.FinishRestore()
+		s.Place().FinishRestore()
 		if s.Expiry() == 0 && !n.placement.isColdStart() {
 			// The session was to end with its connection. Messages that it had for shared groups
 			// are redelivered to other members. During a cold start, these may not exist yet, and

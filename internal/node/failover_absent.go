@@ -10,18 +10,18 @@ import (
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
-	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/internal/state/fsm"
+	"github.com/shoalmq/shoal/internal/state/naming"
 )
 
 // A failover does not restore the sessions that the eviction has deferred. The successor adopts
-// them, which makes none of them live (engine/session_adopt.go). Only the acknowledgements of their
+// them, which makes none of them live (engine/place_adopt.go). Only the acknowledgements of their
 // messages wait for that. A client that returns has its own session adopted at once.
 //
 // The routes of the failed node lead to its successors until these have announced their own; see
 // fsm/failover_absent.go. A node that has restarted is its own successor, and keeps its routes.
 
-// adoption is the work for the absent sessions that this node has got in one failover.
+// adoption is the work for the offline sessions that this node has got in one failover.
 type adoption struct {
 	engine.Adoption
 	index   uint64 // the membership index of the failover
@@ -104,7 +104,7 @@ func (q *adoptions) discard(term uint64) {
 	}
 }
 
-// takeOwnSessions has the broker's own sessions and the protected ones restored with the failover,
+// takeOwnSessions has the system sessions and the protected ones restored with the failover,
 // because they refuse publishers when they are full.
 func (n *clusterNode) takeOwnSessions(f *failover) {
 	a := f.adoption
@@ -114,10 +114,10 @@ func (n *clusterNode) takeOwnSessions(f *failover) {
 		a.take(f.sessions[i].ClientID)
 	}
 	// The ClientIDs of tenants lie amid the broker's own.
-	afterTenants := strings.TrimSuffix(tenancy.Root, "/") + "0"
+	afterTenants := strings.TrimSuffix(naming.TenantRoot, "/") + "0"
 	for _, first := range append(n.b.ProtectedClients(), engine.ReservedPrefix, afterTenants) {
 		for in := range n.State().Got(n.Name(), f.index, first) {
-			if !engine.IsOwnSession(in.ClientID) && in.ClientID != first {
+			if !naming.IsReserved(in.ClientID) && in.ClientID != first {
 				break
 			}
 			if a.take(in.ClientID) {
@@ -134,7 +134,7 @@ func (q *adoptions) run(a *adoption) {
 	count, unread := q.adopt(a)
 	q.readAll(a, unread)
 	if count > 0 && a.ctx.Err() == nil {
-		n.Log().Info("sessions of absent clients adopted", "node", a.failed, "sessions", count)
+		n.Log().Info("sessions of offline clients adopted", "node", a.failed, "sessions", count)
 	}
 }
 
@@ -166,7 +166,7 @@ func (q *adoptions) adopt(a *adoption) (count int, unread []string) {
 }
 
 // hurry adopts a client's session now, if this node has got it in the failover at a membership
-// index, and that failover has begun. If another node has got it, hurry makes sure that it is not
+// index, and that failover has started. If another node has got it, hurry makes sure that it is not
 // adopted after it has moved here.
 func (q *adoptions) hurry(index uint64, id string) {
 	for _, a := range q.all() {

@@ -300,7 +300,7 @@ func TestWhatComesBackFromOneOfTwoFailedNodes(t *testing.T) {
 			o.FailoverIndex = index
 		}
 		s := n.RestoreSession(&engine.FailoverSession{ClientID: id, Stored: stored, Placement: o})
-		s.FinishRestore()
+		s.Place().FinishRestore()
 		return s
 	}
 	first, second, both := restored("first", 5), restored("second", 7), restored("both", 5, 7)
@@ -382,7 +382,7 @@ func TestSuccessorSkipsOnlyWhatTheFailedNodeHadHandled(t *testing.T) {
 				Expiry: 60, Subscriptions: fsm.SubscriptionsOf(map[string][]byte{"t": engine.AppendSubscription(nil, sub)}),
 			}
 			s := n.RestoreSession(&engine.FailoverSession{ClientID: "c", Placement: fsm.Placement{FailoverIndex: 5}, Stored: stored})
-			s.FinishRestore()
+			s.Place().FinishRestore()
 			receiveAsSuccessor(t, n, test.id, test.firstBatch)
 			require.Equal(t, test.comes, len(numbers(s)) == 1)
 		})
@@ -425,7 +425,7 @@ func TestMessageForAFailedNodeSurvivesAChangeOfTheFilter(t *testing.T) {
 				ClientID: "c", Placement: fsm.Placement{FailoverIndex: 5},
 				Stored: &fsm.Session{Expiry: 60, Subscriptions: fsm.SubscriptionsOf(subs)},
 			})
-			s.FinishRestore()
+			s.Place().FinishRestore()
 			n.connect(s)
 			*connOf(s).Internals().S = s
 			n.HandledBatches().Add("x", dedup.Serial{Origin: 4, Number: 10})
@@ -471,7 +471,7 @@ func TestNextSuccessorKnowsWhatTheFirstSuccessorSentLate(t *testing.T) {
 	k.Add(later)
 
 	s := a.n.RestoreSession(a.Stored("self", "m"))
-	s.FinishRestore()
+	s.Place().FinishRestore()
 	defer stopExpiry(s)
 	s.Queue().Push(entry(3))
 	s.Queue().Stored(3)

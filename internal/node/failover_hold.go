@@ -8,7 +8,6 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/reroute"
 	"github.com/shoalmq/shoal/internal/node/forward"
-	"github.com/shoalmq/shoal/internal/state/sequence"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -16,7 +15,7 @@ import (
 // heldMessage is a message that waits until the sessions of a failed node have been restored.
 type heldMessage struct {
 	msg           *core.Message
-	sequence      sequence.ID
+	sequence      core.SequenceID
 	failoverIndex uint64 // for sessions restored at this membership index
 	sentAt        uint64 // see reroute.Target.SentAt
 	// firstBatch is reroute.Target.FirstBatch.
@@ -32,7 +31,7 @@ type heldMessage struct {
 	returned bool
 	// possiblyDelivered: a member of the group may already have received the message.
 	possiblyDelivered bool
-	// term is that of this node when the message began to wait; see Member.Term.
+	// term is that of this node when the message started to wait; see Member.Term.
 	term uint64
 }
 

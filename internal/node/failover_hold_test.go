@@ -76,7 +76,7 @@ func TestHeldMessagesStayInOrder(t *testing.T) {
 }
 
 // Guarantees 3 and 9: a node sent messages, was evicted, and the messages arrive afterwards. They
-// are refused, also if the node has joined again since.
+// are refused, even if the node has joined again since.
 func TestReceiveRefusesWhoWasEvicted(t *testing.T) {
 	n := newBareNode(t).n
 	n.setUp(true)
@@ -184,7 +184,7 @@ func TestRestoredSessionGetsAMessageForEachOfItsGroups(t *testing.T) {
 	defer batch.Release()
 	beginPublish(batch, &packets.Publish{TopicName: "t", QoS: 1}, "p")
 	n.b.Internals().Route(batch)
-	m.FinishRestore()
+	m.Place().FinishRestore()
 	require.ElementsMatch(t, []string{"", "$share/a/t", "$share/b/t"}, sharesOf(m))
 }
 
@@ -197,12 +197,12 @@ func TestMessageOfAGroupDoesNotReplaceTheOrdinaryCopy(t *testing.T) {
 		msg := &core.Message{ID: engine.MsgID{Origin: 4, Number: 2}, TopicName: "t", QoS: 1}
 		m := n.restoreWith([]core.Entry{{Msg: msg, QoS: 1, Share: name, Seq: 1}}, "t", name)
 		if late {
-			m.FinishRestore()
+			m.Place().FinishRestore()
 		}
 		for range 2 {
 			n.deliverHeld(heldMessage{msg: msg, failoverIndex: 5, returned: true, wait: waitForOne()})
 		}
-		m.FinishRestore()
+		m.Place().FinishRestore()
 		require.Equal(t, []string{name, ""}, sharesOf(m))
 		n.cancel()
 	}
@@ -221,7 +221,7 @@ func TestHeldMessageIsDeliveredUnlessItIsForAnUnreadSession(t *testing.T) {
 		for _, late := range []bool{false, true} {
 			n := newTestNode(t)
 			m := n.restoreWith(nil, "t", name)
-			m.FinishRestore()
+			m.Place().FinishRestore()
 			n.failovers.busy = true
 			h.wait = waitForOne()
 			if late {

@@ -19,13 +19,14 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/reroute"
 	"github.com/shoalmq/shoal/internal/node/forward"
 	"github.com/shoalmq/shoal/internal/state/fsm"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/packets"
 )
 
 // Guarantees 5 and 8: nodes fail and come back at random moments. Every session gets every message
 // once and in order, wherever it is. ORDER_SEED repeats one run, and shows what happened.
 func TestOrderWhateverIsLost(t *testing.T) {
-	from, n := uint64(0), uint64(500)
+	from, n := uint64(0), longtest.Or[uint64](t, 100, 500)
 	if text := os.Getenv("ORDER_SEED"); text != "" {
 		seed, err := strconv.ParseUint(text, 10, 64)
 		require.NoError(t, err, "ORDER_SEED")
@@ -177,7 +178,7 @@ func (m *orderModel) start(node string) {
 	m.moved()
 }
 
-// cut begins a change of the members after which nothing more arrives at the present run of a node.
+// cut starts a change of the members after which nothing more arrives at the present run of a node.
 func (m *orderModel) cut(node string) {
 	m.index++
 	m.failing[node] = append(m.failing[node], m.links[node]...)

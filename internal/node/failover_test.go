@@ -14,7 +14,6 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
-	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/record"
@@ -49,7 +48,7 @@ func TestSuccessorStoresNoClaimThatWasNotServed(t *testing.T) {
 		}
 		in.Stored.Add(core.Entry{Msg: &core.Message{TopicName: "t"}, Seq: 1, QoS: 1})
 		s := n.RestoreSession(&in)
-		s.FinishRestore()
+		s.Place().FinishRestore()
 		stopExpiry(s)
 		l := sessionkv.NewLoader()
 		for _, u := range n.SharedWriter().Lane("").Writer.Internals().Units() {
@@ -279,7 +278,7 @@ func TestSessionsOfTheNextMembershipAreNotOutdated(t *testing.T) {
 	n.persistentSession("new")
 	for _, id := range []string{"own", "of x", "new"} {
 		s := n.b.Sessions().Wake(id)
-		require.False(t, s.IsOutdated(), id)
+		require.False(t, s.Place().IsOutdated(), id)
 		stopExpiry(s)
 	}
 }
@@ -355,7 +354,7 @@ func TestMoveDoesNotReplaceARestoredSession(t *testing.T) {
 	require.ErrorIs(t, err, engine.ErrRetryMove)
 	n.DiscardFetched(s)
 	require.Same(t, successor, n.b.Sessions().Wake("m"))
-	require.Equal(t, phase.Restoring, successor.Phase())
+	require.Equal(t, engine.PhaseRestoring, successor.Phase())
 }
 
 // Guarantee 4: a second move of a session has nothing of the first one, which has failed.
@@ -372,15 +371,15 @@ func TestArrivingSessionHasNothingOfAFailedMove(t *testing.T) {
 
 // Guarantee 5: a move puts its session in place while the node is restoring the session.
 func TestRestoredSessionReplacesOneThatArrivesMeanwhile(t *testing.T) {
-	for other, stays := range map[phase.Phase]bool{
-		phase.Fetching: false, phase.Moved: false, phase.Owned: true,
+	for other, stays := range map[engine.Phase]bool{
+		engine.PhaseFetching: false, engine.PhaseMoved: false, engine.PhaseOwned: true,
 	} {
 		t.Run(other.String(), func(t *testing.T) {
 			n := newTestNode(t, "x")
 			defer n.cancel()
 			first, successor := n.newSession("m"), n.newSession("m")
 			*first.Internals().Phase = other
-			*successor.Internals().Phase = phase.Restoring
+			*successor.Internals().Phase = engine.PhaseRestoring
 			n.register(first)
 			n.Cluster.Internals().PutRestored(nil, successor)
 			require.Equal(t, stays, n.b.Sessions().Wake("m") == first)
@@ -411,7 +410,7 @@ func TestConnectDoesNotOvertakeTheFailover(t *testing.T) {
 }
 
 // Guarantee 5: the node becomes the successor while a move removes what is left of an earlier one.
-// The moving session must not begin to collect then.
+// The moving session must not start to collect then.
 func TestMoveNoticesAFailoverThatBeginsMeanwhile(t *testing.T) {
 	n := newTestNode(t, "x")
 	defer n.cancel()

@@ -92,7 +92,7 @@ func (n *clusterNode) AwaitReads(ctx context.Context) error {
 	unread := slices.Collect(maps.Keys(n.reader.unread))
 	n.reader.mu.Unlock()
 	for _, u := range unread {
-		if err := u.Session.AwaitRead(ctx); err != nil {
+		if err := u.Session.Place().AwaitRead(ctx); err != nil {
 			return err
 		}
 	}
@@ -153,8 +153,8 @@ func (r *sessionReader) read(u *sessionRead) (done bool) {
 	if n.storeRefuses(id) && !s.IsElsewhere() && n.Context().Err() == nil {
 		return false // a shard that hangs must not occupy the workers
 	}
-	err := n.failovers.awaitDone(n.Context(), s.FailoverIndex())
-	in := n.State().GotOne(n.Name(), s.FailoverIndex(), id)
+	err := n.failovers.awaitDone(n.Context(), s.Place().FailoverIndex())
+	in := n.State().GotOne(n.Name(), s.Place().FailoverIndex(), id)
 	if err != nil || n.Context().Err() != nil || s.IsElsewhere() || in == nil {
 		s.Abandon()
 		return true
@@ -233,7 +233,7 @@ func (r *sessionReader) watch() {
 	}
 }
 
-// takeOverdue returns the sessions that must begin to refuse.
+// takeOverdue returns the sessions that must start to refuse.
 func (r *sessionReader) takeOverdue() (overdue []*sessionRead) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -92,7 +92,7 @@ func TestSnapshotEncodesRetainedMessagesLater(t *testing.T) {
 	require.True(t, has, "the snapshot has the messages of its own time")
 }
 
-// absentLevelCluster is a cluster whose failovers do not wait for absent clients.
+// absentLevelCluster is a cluster whose failovers do not wait for offline clients.
 type absentLevelCluster struct {
 	stubCluster
 	membership.Reporter
@@ -102,8 +102,8 @@ func (absentLevelCluster) FormatLevel() int { return fsm.AbsentLevel }
 
 func (absentLevelCluster) Report() (r membership.Report) { return r }
 
-// succeedFleet returns a node that has applied the eviction of one with absent clients, who have
-// subscribed to "t". Its failover has not begun.
+// succeedFleet returns a node that has applied the eviction of one with offline clients, who have
+// subscribed to "t". Its failover has not started.
 func succeedFleet(t *testing.T) *testNode {
 	t.Helper()
 	n := newTestNode(t, "x")
@@ -113,7 +113,7 @@ func succeedFleet(t *testing.T) *testNode {
 	return n
 }
 
-// evictFleet applies the eviction of the node "x", which has 300 absent clients.
+// evictFleet applies the eviction of the node "x", which has 300 offline clients.
 func evictFleet(n *testNode) {
 	subscription := engine.AppendSubscription(nil,
 		engine.SubscriptionFixture{Filter: "t", QoS: 1}.Build())

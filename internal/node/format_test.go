@@ -9,15 +9,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
-	"github.com/shoalmq/shoal/internal/broker/admission"
+	"github.com/shoalmq/shoal/internal/broker/access"
+	"github.com/shoalmq/shoal/internal/broker/backpressure"
+	"github.com/shoalmq/shoal/internal/broker/bans"
 	"github.com/shoalmq/shoal/internal/broker/engine"
-	"github.com/shoalmq/shoal/internal/broker/fullqueue"
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/broker/retain"
-	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/state/fsm"
-	"github.com/shoalmq/shoal/internal/state/sequence"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/state/table"
 	"github.com/shoalmq/shoal/internal/testkit/formattest"
@@ -37,14 +36,14 @@ func TestFormat(t *testing.T) {
 
 func formatOfFullQueues(t *testing.T, f *formattest.File) {
 	t.Helper()
-	full := []fullqueue.Queue{
-		{ClientID: "$shoal/bridge/b", Grant: rights.Grant{Filter: "a/#"}, Room: fullqueue.NoRoom},
-		{ClientID: "$shoal/bridge/b", Grant: rights.Grant{Filter: "b"}, Room: fullqueue.NoRoom},
+	full := []backpressure.FullQueue{
+		{ClientID: "$shoal/bridge/b", Grant: access.Grant{Filter: "a/#"}, Room: backpressure.NoSpace},
+		{ClientID: "$shoal/bridge/b", Grant: access.Grant{Filter: "b"}, Room: backpressure.NoSpace},
 	}
-	full[0].Room, full[1].Room = fullqueue.OnlyReserve, fullqueue.OnlyReserve
+	full[0].Room, full[1].Room = backpressure.OnlyReserve, backpressure.OnlyReserve
 	full[1].NoLocal = "client"
-	full[1].Restriction.Add("", "b", []rights.Rule{{Filter: "+"}, {Allow: true}})
-	read, err := fullqueue.Read(f.Bytes(fullRequest, fullqueue.Append(nil, full)))
+	full[1].Restriction.Add("", "b", []access.Rule{{Filter: "+"}, {Allow: true}})
+	read, err := backpressure.ReadReport(f.Bytes(fullRequest, backpressure.AppendReport(nil, full)))
 	require.NoError(t, err)
 	require.Equal(t, full, read)
 }
@@ -60,7 +59,7 @@ func formatOfSnapshot(t *testing.T, f *formattest.File) {
 	}
 	n, restored := newBareNode(t).n, newBareNode(t).n
 	n.b.RetainedStore().Restore(formattest.Message())
-	n.b.BanList().Put(admission.Ban{ClientID: "client", Until: time.Unix(0, 1<<62), Reason: "why"})
+	n.b.BanList().Put(bans.Ban{ClientID: "client", Until: time.Unix(0, 1<<62), Reason: "why"})
 	n.Mirror().Advance(201)
 	committed := f.Bytes("snapshot", snapshot(n))
 	require.NoError(t, restored.machine().Restore(bytes.NewReader(committed)))
@@ -127,7 +126,7 @@ func formatOfRequests(t *testing.T, f *formattest.File) {
 	})
 	check("failed sequences", membership.CallFailedSequences,
 		func(ctx context.Context, n *clusterNode) {
-			n.FailedSequences().Add(sequence.ID{Origin: 307, Number: 308})
+			n.FailedSequences().Add(core.SequenceID{Origin: 307, Number: 308})
 			_ = n.announceFailedSequences(ctx)
 		})
 	f.Bytes("request, store routed", membership.NewRequest(membership.CallStoreRouted))
@@ -160,7 +159,7 @@ func formatOfTakeover(t *testing.T, f *formattest.File) {
 	s := newTestNode(t, "other").subscriber("client", "filter")
 	s.Queue().Resume(*formattest.Entry())
 	s.Queue().ResumeReceived(401)
-	offer, err := s.EncodeOffer()
+	offer, err := s.Place().EncodeOffer()
 	require.NoError(t, err)
 	s.Internals().RecordDuplicate(engine.MsgID{Origin: 402, Number: 403})
 	whole, err := s.Internals().EncodeTransfer(404, 405)

@@ -8,10 +8,10 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/broker/fullqueue"
+	"github.com/shoalmq/shoal/internal/broker/backpressure"
 )
 
-// A full queue can refuse messages; see engine/own_queue_refusal.go. Its node tells the others at
+// A full queue can refuse messages; see engine/limits_refusal.go. Its node tells the others at
 // once, and repeats that while the queue is full. The report of a failed node stays valid until the
 // successor has restored the queue, and reports it in turn.
 
@@ -33,7 +33,7 @@ type fullQueues struct {
 type fullReport struct {
 	number  uint64
 	encoded []byte
-	queues  []fullqueue.Queue
+	queues  []backpressure.FullQueue
 	until   time.Time
 }
 
@@ -53,15 +53,8 @@ func (n *clusterNode) watchFullQueues() {
 		reports := now.Sub(fullAt) < fullValid // that there is room again is repeated too
 		if reports {
 			number = max(number+1, uint64(now.UnixNano()))
-			request := fullqueue.Append(codec.AppendUint(nil, number), list)
-			for _, node := range n.OtherMembers() {
-				asking.Go(func() {
-					ctx, cancel := context.WithTimeout(n.Context(), time.Second)
-					defer cancel()
-					// After an error, the next report takes its place.
-					_, _ = n.Ask(ctx, node, fullRequest, request)
-				})
-			}
+			request := backpressure.AppendReport(codec.AppendUint(nil, number), list)
+			n.report(&asking, fullRequest, request)
 		}
 		var due <-chan time.Time
 		if n.expireFullReports(now) || reports {
@@ -98,7 +91,7 @@ func (n *clusterNode) hearFullQueues(_ context.Context, from string, request []b
 		return nil, r.Err()
 	}
 	var err error
-	report.queues, err = fullqueue.Read(report.encoded)
+	report.queues, err = backpressure.ReadReport(report.encoded)
 	if err != nil {
 		return nil, err
 	}
@@ -123,9 +116,9 @@ func (n *clusterNode) hearFullQueues(_ context.Context, from string, request []b
 
 // applyFullReports tells the engine the full queues. The caller holds fullQueues.mu.
 func (n *clusterNode) applyFullReports() {
-	all := make(map[string][]fullqueue.Queue)
+	all := make(map[string][]backpressure.FullQueue)
 	for node, report := range n.fullQueues.reports {
 		all[node] = report.queues
 	}
-	n.b.SetFullElsewhere(fullqueue.NewReports(all))
+	n.b.SetFullElsewhere(backpressure.NewReports(all))
 }

@@ -10,8 +10,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
-	"github.com/shoalmq/shoal/internal/broker/mirror"
-	"github.com/shoalmq/shoal/internal/broker/phase"
+	"github.com/shoalmq/shoal/internal/broker/persist"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
@@ -46,7 +45,7 @@ func TestSuccessorKeepsWhatTheSessionHasLocked(t *testing.T) {
 	}
 	n.grantLock("m", copyNeedingLock(1, 1))
 	successor := n.RestoreSession(in)
-	successor.FinishRestore()
+	successor.Place().FinishRestore()
 	stopExpiry(successor)
 	require.Equal(t, []uint64{1}, numbers(successor))
 }
@@ -62,7 +61,7 @@ func TestMessagesOfASessionThatHasMovedMayHaveCopies(t *testing.T) {
 	r := transferOf(t, old, 0, 0)
 
 	m := n.newSession("m")
-	enterPhase(m, phase.Fetching)
+	enterPhase(m, engine.PhaseFetching)
 	require.NoError(t, n.FinishFetch(m, r))
 	require.Equal(t, 1, m.Queue().Len())
 	m.Queue().Entries(func(e *core.Entry) { require.True(t, e.NeedsLock()) })
@@ -261,7 +260,7 @@ func TestFailedLockRequestIsRepeated(t *testing.T) {
 		useSharedStore(n.clusterNode)
 		n.memberConnects()
 		n.apply()
-		n.mirrorAnswers(mirror.ErrUnavailable)
+		n.mirrorAnswers(persist.ErrUnavailable)
 		n.apply()
 		require.Zero(t, n.inFlight())
 		n.mirrorAnswers(nil)
@@ -277,7 +276,7 @@ func TestLockReleaseIsRepeated(t *testing.T) {
 		close(n.cluster.barrier)
 		n.memberLeaves()
 		n.apply()
-		n.mirrorAnswers(mirror.ErrUnavailable)
+		n.mirrorAnswers(persist.ErrUnavailable)
 		require.Empty(t, n.takeBatches())
 		n.apply()
 		n.grantLock("m", copyNeedingLock(1, 1))

@@ -85,7 +85,9 @@ func TestRedeliveredMessageIsPossiblyDelivered(t *testing.T) {
 			batches := n.takeBatches()
 			require.Len(t, batches, 1)
 			f := firstOfBatch(t, batches[0].buf)
-			require.Equal(t, c.dup, f.Internals().Flags&engine.ForwardPossiblyDelivered != 0)
+			var received engine.Routed
+			received.BeginForwarded(&f, 0, 0)
+			require.Equal(t, c.dup, received.PossiblyDelivered())
 		})
 	}
 }
@@ -114,7 +116,7 @@ func TestHeldForAGroupStaysPossiblyDelivered(t *testing.T) {
 // Guarantee 4: a member redelivers a message to its group, and the group chooses the same member.
 // Its node fails before it has removed the first copy, so the replicated state has two. The
 // successor keeps one of them, and removes the other from the replicated state. It keeps both if
-// they are for different groups, or if the delivery of the first one has begun.
+// they are for different groups, or if the delivery of the first one has started.
 func TestMemberThatGetsItsOwnRedeliveryHasItOnce(t *testing.T) {
 	for name, tc := range map[string]struct {
 		first, second core.Entry
@@ -165,7 +167,7 @@ func TestMemberThatGetsItsOwnRedeliveryHasItOnce(t *testing.T) {
 				stored.Add(e)
 			}
 			s := n.RestoreSession(n.State().Stored("self", "s"))
-			s.FinishRestore()
+			s.Place().FinishRestore()
 			defer stopExpiry(s)
 			require.Equal(t, tc.left, s.Queue().Len())
 			n.proposeChanges()
@@ -246,7 +248,7 @@ func TestWhatWasRelayedHereMayComeBack(t *testing.T) {
 			from := newTestNode(t, "x")
 			from.State().SetRoute("x", testGroup, fsm.Members{All: 1, Online: 1})
 			batch := from.b.NewBatch()
-			from.b.RedeliverOne(batch, &e, nil, func(bool, packets.ReasonCode) {})
+			from.b.RedeliverOne(batch, &e, nil, false, func(bool, packets.ReasonCode) {})
 			batch.Release()
 			batches := from.takeBatches()
 			require.Len(t, batches, 1)
@@ -259,7 +261,7 @@ func TestWhatWasRelayedHereMayComeBack(t *testing.T) {
 
 // Guarantee 4: a member redelivered a QoS 2 message of its group to another one, and got it back.
 // Its node failed before it had removed the first entry, so the successor has both. The client gets
-// only one, also if it was connected when the node failed.
+// only one, even if it was connected when the node failed.
 func TestSuccessorRemovesTheSecondCopyOfARedelivery(t *testing.T) {
 	for name, first := range map[string]core.Entry{
 		"disconnected": {State: core.Queued},
@@ -416,7 +418,7 @@ func relayRequests(n *testNode, e *core.Entry, reply func() byte) (requests int)
 	}, new([]string)})
 	batch := n.b.NewBatch()
 	n.b.Internals().PrepareRedelivery(batch, e, e.Msg.Origin)
-	*batch.Routed().Internals().GroupsOnly = true
+	batch.Routed().LimitToGroups()
 	n.relayLater(batch.Routed(), testGroup)
 	batch.Release()
 	time.Sleep(time.Second)

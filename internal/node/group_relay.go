@@ -18,7 +18,6 @@ import (
 	"github.com/shoalmq/shoal/internal/node/forward"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/state/record"
-	"github.com/shoalmq/shoal/internal/state/sequence"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -29,7 +28,7 @@ import (
 //
 // The node relays the message by a request (CallRelay), and not in the stream of forwarded
 // messages: nodes accept forwarded messages in order, and two nodes that relayed messages to each
-// other would wait for each other for ever.
+// other would wait for each other forever.
 
 // relay is a message that is being relayed.
 type relay struct {
@@ -52,11 +51,11 @@ type relay struct {
 	// full: while the message was waiting, all queues of the group were full.
 	full bool
 	// lastResort: all connected members were asked, and cannot get the message because of its size,
-	// their rights or their full queues. A disconnected member takes it, and does not redeliver it
-	// at once. So does a member with headroom; see engine/group_full.go.
+	// their permissions or their full queues. A disconnected member takes it, and does not
+	// redeliver it at once. So does a member with headroom; see engine/group_full.go.
 	lastResort bool
-	// isLost: no node has had room even so. The nodes are asked once more, and mark the sessions of
-	// their full members; see engine/session_loss.go.
+	// isLost: no node has had space even so. The nodes are asked once more, and mark the sessions
+	// of their full members; see engine/session_loss.go.
 	isLost bool
 	// attempt identifies the requests for this message, which are repeated if an answer does not
 	// arrive. The message itself may come to the same node again, after it has left it.
@@ -292,7 +291,7 @@ func (n *clusterNode) countRelays(q relayQueue) int {
 	return len(n.relays[q])
 }
 
-// groupIsFull records that no member had room for p. Then there was none either for the messages
+// groupIsFull records that no member had space for p. Then there was none either for the messages
 // that were already waiting behind it, unless they are smaller. If each of them took a request to
 // every node, all other messages of their senders would have to wait for that.
 func (n *clusterNode) groupIsFull(rl *relay, waiting int) {
@@ -470,7 +469,7 @@ func (n *clusterNode) deliverRelayed(rl *relay) (given *relayDelivery, why byte)
 	batch := n.b.NewBatch()
 	defer batch.Release()
 	leaseEpoch := n.LeaseEpoch()
-	batch.BeginWaiting(m, sequence.ID{}, rl.possiblyDelivered)
+	batch.BeginWaiting(m, core.SequenceID{}, rl.possiblyDelivered)
 	r := batch.Routed()
 	r.SetLastResort(rl.lastResort)
 	r.LimitToGroups()

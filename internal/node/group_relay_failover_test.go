@@ -51,8 +51,7 @@ func TestRedeliveredAfterItWasRelayedHere(t *testing.T) {
 
 					n.machine().NodeDown(9, membership.Node{Name: "x"}, "self")
 					sent[0].fail()
-					time.Sleep(time.Second)
-					synctest.Wait()
+					synctest.Sleep(time.Second)
 					require.Equal(t, 1, m.Queue().Len()+len(n.takeBatches()), "the message is gone")
 					n.cancelAndWait()
 				})
@@ -98,8 +97,7 @@ func TestRelayedDuringAFailover(t *testing.T) {
 					time.Sleep(slow)
 					n.failovers.run()
 				}()
-				time.Sleep(2 * relayTimeout)
-				synctest.Wait()
+				synctest.Sleep(2 * relayTimeout)
 				m := n.b.Sessions().Wake("m")
 				require.NotNil(t, m)
 				require.True(t, acknowledged)
@@ -178,7 +176,7 @@ func TestRelayedButNotYetStored(t *testing.T) {
 				from.State().SetRoute("self2", testGroup, fsm.Members{All: 2, Online: 2})
 				e := core.Entry{Msg: msg, QoS: 2, Share: testGroup, PossiblyDelivered: true}
 				batch := from.b.NewBatch()
-				from.b.RedeliverOne(batch, &e, o, func(bool, packets.ReasonCode) {})
+				from.b.RedeliverOne(batch, &e, o, false, func(bool, packets.ReasonCode) {})
 				batch.Release()
 				batches := from.takeBatches()
 				require.Len(t, batches, 1)
@@ -337,7 +335,7 @@ func TestNoMemberMovesDuringTheSearchForOne(t *testing.T) {
 
 // Guarantee 5: a member with QoS 0 gets no repetition of a will. The will then counts as delivered
 // to the group. Otherwise the nodes would relay the will to each other until they refused it, and
-// it would be published again for ever.
+// it would be published again forever.
 func TestRepeatedWillIsNotRelayedAmongMembersWithQoS0(t *testing.T) {
 	for _, connected := range []bool{true, false} {
 		n := newTestNode(t)

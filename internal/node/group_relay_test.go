@@ -231,11 +231,11 @@ func TestWhatTheFailedNodeHadDealtWith(t *testing.T) {
 			tc.m.QoS = 1
 			a := ack.NewPending(func(packets.ReasonCode) {})
 			if !early {
-				s.FinishRestore()
+				s.Place().FinishRestore()
 			}
 			n.deliverHeld(heldMessage{msg: &tc.m, failoverIndex: 3, wait: a})
 			if early {
-				s.FinishRestore()
+				s.Place().FinishRestore()
 			}
 			require.Equal(t, tc.want, s.Queue().Len() > seen, "%s, early %v", name, early)
 		}
@@ -337,7 +337,7 @@ func TestAnsweredByARestoredMember(t *testing.T) {
 			}
 			stored.Entries = []core.Entry{{Msg: msg, QoS: qos, Share: testGroup, Seq: 1}}
 			m := n.RestoreSession(&engine.FailoverSession{ClientID: "m", Stored: stored, Placement: fsm.Placement{FailoverIndex: 5}})
-			m.FinishRestore()
+			m.Place().FinishRestore()
 			n.connect(m)
 			m.Internals().SendQueued(0)
 			if qos == 1 {

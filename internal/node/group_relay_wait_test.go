@@ -12,7 +12,6 @@ import (
 
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/state/fsm"
-	"github.com/shoalmq/shoal/internal/state/sequence"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -38,7 +37,7 @@ func TestRelayOfAPublisherDoesNotWaitForOthers(t *testing.T) {
 					batch := n.b.NewBatch()
 					done := make(chan packets.ReasonCode, 1)
 					defer batch.Release()
-					batch.BeginWaiting(&core.Message{ID: n.b.NewID(), TopicName: "t", QoS: 1}, sequence.ID{}, false)
+					batch.BeginWaiting(&core.Message{ID: n.b.NewID(), TopicName: "t", QoS: 1}, core.SequenceID{}, false)
 					if redelivery {
 						batch.Routed().LimitToGroups()
 					}

@@ -88,7 +88,7 @@ func (n *clusterNode) pickNearest(batch *engine.Batch, local *engine.Group, name
 
 // RouteGroup routes the message in the batch to one shared group only, since the other subscribers
 // have received it. It reports whether a member was found, or may be found when sessions have been
-// restored. If the members have no room, the message is refused.
+// restored. If the members have no space, the message is refused.
 func (n *clusterNode) RouteGroup(batch *engine.Batch, name string) (found bool) {
 	defer n.Routing().Leave(n.Routing().Enter())
 	batch.ForgetDropReason()
@@ -105,8 +105,8 @@ func (n *clusterNode) RouteGroup(batch *engine.Batch, name string) (found bool) 
 }
 
 // receiveForGroup gives the message in the batch to a member of a group, for which another node has
-// chosen this one. It relays the message if the last member here has left meanwhile, or is
-// offline while another node has one online. It drops only a new message, for lack of room.
+// chosen this one. It relays the message if the last member here has left meanwhile, or is offline
+// while another node has one online. It drops only a new message, for lack of space.
 func (n *clusterNode) receiveForGroup(batch *engine.Batch, name string) {
 	local := n.b.Groups().Get(name)
 	qos := batch.Routed().QoS()

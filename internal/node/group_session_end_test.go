@@ -13,7 +13,6 @@ import (
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/engine"
-	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/node/forward"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -130,7 +129,7 @@ func TestRefusedChangesOfAnEndedSessionAreRepeated(t *testing.T) {
 	withRejection(t, errs.ErrNotReplicated, func(t *testing.T, n *testNode, c rejectingCluster) {
 		m := n.persistentSession("m")
 		lockSession(m)
-		enterPhase(m, phase.Ended)
+		enterPhase(m, engine.PhaseEnded)
 		unlockSession(m)
 		n.replicate()
 		c.err.Store(nil)
@@ -144,7 +143,7 @@ func TestRefusedChangesOfAnEndedSessionAreRepeated(t *testing.T) {
 func TestEvictedNodeDoesNotWriteAnEndedSessionAgain(t *testing.T) {
 	n := mirrorNode(t, new(emptyStore))
 	s := n.newSession("m")
-	*s.Internals().Phase = phase.Ended
+	*s.Internals().Phase = engine.PhaseEnded
 	*s.Internals().Durable = true
 	n.register(s)
 	n.endTerm()
@@ -179,13 +178,13 @@ func TestLeftMessagesAreRepeatedTogether(t *testing.T) {
 	})
 }
 
-// A batch has one result. A message whose client waits must not fail with one that waits for room.
+// A batch has one result. A message whose client waits must not fail with one that waits for space.
 func TestMessageOfAnEndedSessionHasABatchOfItsOwnKind(t *testing.T) {
 	n := newTestNode(t, "x")
 	batch := n.b.NewBatch()
 	for _, fromEnded := range []bool{false, true} {
 		n.b.Internals().PrepareRedelivery(batch, &core.Entry{Msg: &core.Message{TopicName: "t", QoS: 1}}, nil)
-		*batch.Routed().Internals().GroupsOnly = true
+		batch.Routed().LimitToGroups()
 		*batch.Routed().Internals().FromEnded = fromEnded
 		n.Forwarder.Peer("x").Send(batch, []string{testGroup})
 	}
@@ -228,8 +227,7 @@ func TestEvictedNodeDoesNotForgetWhatItRestores(t *testing.T) {
 				if !removed {
 					n.takeBatches()[0].done(nil) // x accepts the message
 				}
-				time.Sleep(2 * engine.RedeliverTimeout)
-				synctest.Wait()
+				synctest.Sleep(2 * engine.RedeliverTimeout)
 				n.proposeChanges()
 				require.Equal(t, removed, count() == before)
 			})
@@ -294,8 +292,7 @@ func whileRefusing(t *testing.T, fn func(t *testing.T, n refusingNode)) {
 		var result error
 		n.machine().Receive("x",
 			batchOf(r, testGroup), func(err error) { result = err })
-		time.Sleep(2 * kv.FailureTimeout)
-		synctest.Wait()
+		synctest.Sleep(2 * kv.FailureTimeout)
 		require.Error(t, result)
 		fn(t, n)
 		cancel()
@@ -305,7 +302,7 @@ func whileRefusing(t *testing.T, fn func(t *testing.T, n refusingNode)) {
 }
 
 // Guarantee 7: the publisher of a refused message sends it again to another node, which asks
-// whether the group has it. If so, exactly one member must have it, also if the first one has left
+// whether the group has it. If so, exactly one member must have it, even if the first one has left
 // since.
 func TestGroupGetsWhatCouldNotBeStored(t *testing.T) {
 	for name, leaves := range map[string]bool{"member stays": false, "member leaves": true} {
@@ -374,8 +371,7 @@ func TestSessionEndsWhileItsMessagesAreReserved(t *testing.T) {
 				require.Len(t, n.takeBatches(), 1, "x has not accepted it yet")
 				require.NotNil(t, n.State().Facts().Sessions()["m"],
 					"if this node fails now, nobody has the message")
-				time.Sleep(engine.RedeliverTimeout)
-				synctest.Wait()
+				synctest.Sleep(engine.RedeliverTimeout)
 			})
 		})
 	}
@@ -392,13 +388,11 @@ func TestLeftMessageIsRefused(t *testing.T) {
 		sent := n.takeBatches()
 		require.Len(t, sent, 1)
 		go sent[0].done(&errs.Error{ReasonCode: packets.ImplementationSpecificError})
-		time.Sleep(time.Second)
-		synctest.Wait()
+		synctest.Sleep(time.Second)
 		n.proposeChanges()
 		again := len(n.takeBatches())
 		require.True(t, again > 0 || n.State().Facts().Sessions()["m"] != nil,
 			"the message is neither sent again nor stored")
-		time.Sleep(2 * engine.RedeliverTimeout)
-		synctest.Wait()
+		synctest.Sleep(2 * engine.RedeliverTimeout)
 	})
 }

@@ -64,7 +64,7 @@ func TestBacklogForASuccessorIsBounded(t *testing.T) {
 }
 
 // If nodes are always replaced by nodes with new names, only the latest failed nodes are
-// remembered. All nodes remember the same ones, also after a snapshot.
+// remembered. All nodes remember the same ones, even after a snapshot.
 func TestNamesOfReplacedNodesAreForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "survivor")

@@ -11,13 +11,13 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/membership"
-	"github.com/shoalmq/shoal/internal/migrate/legacy"
+	"github.com/shoalmq/shoal/internal/migrate"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 )
 
 // A log that the first release has written is migrated in place, without changing its files:
 //
-//  1. While a node replays entries of that release, package legacy follows them. A node of this
+//  1. While a node replays entries of that release, migrate.FirstLog follows them. A node of this
 //     version that joins the cluster then is a member of raft, but serves no clients.
 //  2. When no member runs the first release any more, a node proposes fsm.MigrateCommand.
 //  3. At that entry every node converts the state, and all members join anew.
@@ -31,7 +31,7 @@ import (
 
 // migration is the state of that procedure. Only Apply's goroutine uses it, except for waiting.
 type migration struct {
-	state *legacy.State // nil unless the log has entries of the first release that still count
+	state *migrate.FirstLog // nil unless the log has entries of the first release that still count
 	// members has all members while state is set, and after that those of the first release.
 	members map[string]membership.Node
 	// waiting is nil unless state is set. It then has what prevents step 2, or nil.
@@ -61,8 +61,8 @@ func (m *migration) isPending() bool { return m.waiting.Load() != nil }
 // wroteFirstFormat reports whether the commands of a member have the first format.
 func (m *migration) wroteFirstFormat(name string) bool { return isFirstRelease(m.members[name]) }
 
-// restore begins with a snapshot of the first release, or ends the procedure if state is nil.
-func (m *migration) restore(state *legacy.State) {
+// restore starts with a snapshot of the first release, or ends the procedure if state is nil.
+func (m *migration) restore(state *migrate.FirstLog) {
 	m.state = state
 	m.members = make(map[string]membership.Node)
 	if state != nil {
@@ -78,7 +78,7 @@ func (m *migration) restore(state *legacy.State) {
 // nodeUp follows a NodeUp. isFirst says that the cluster has had no node of a later release.
 func (m *migration) nodeUp(node membership.Node, isFirst bool) {
 	if m.state == nil && isFirst && isFirstRelease(node) {
-		m.restore(legacy.New())
+		m.restore(migrate.NewFirstLog())
 	}
 	if m.state == nil {
 		delete(m.members, node.Name)
@@ -115,13 +115,13 @@ func (m *migration) obstacle() error {
 		case m.wroteFirstFormat(name):
 			return fmt.Errorf("node %s runs release %s, which cannot work together with this "+
 				"version: stop all nodes of that release, and start them with this version",
-				name, legacy.Release)
+				name, migrate.FirstRelease)
 		case known && shared && has != membership.SessionsInStore:
 			return fmt.Errorf("release %s kept the sessions in a shared store: "+
-				"start node %s with WithStorage (-storage) of that store", legacy.Release, name)
+				"start node %s with WithStorage (-storage) of that store", migrate.FirstRelease, name)
 		case known && !shared && has == membership.SessionsInStore:
 			return fmt.Errorf("release %s kept the sessions in the replicated log: "+
-				"start node %s without the shared store", legacy.Release, name)
+				"start node %s without the shared store", migrate.FirstRelease, name)
 		case mode != "" && has != mode:
 			return fmt.Errorf("node %s keeps sessions in a %s, and others in a %s: "+
 				"give all nodes the same storage", name, has, mode)
@@ -138,7 +138,7 @@ func (n *clusterNode) applyBeforeMigration(index uint64, from string, cmd []byte
 	switch {
 	case m.wroteFirstFormat(from):
 		if err := m.state.Apply(from, cmd); err != nil {
-			n.halt(index, from, fmt.Errorf("release %s wrote it: %w", legacy.Release, err))
+			n.halt(index, from, fmt.Errorf("release %s wrote it: %w", migrate.FirstRelease, err))
 		}
 		n.State().Apply(index, from, cmd)
 	case bytes.Equal(cmd, fsm.MigrateCommand()):
@@ -170,7 +170,7 @@ func (n *clusterNode) migrate(index uint64, from string) {
 	wills, err := state.Convert(n.State(), index)
 	if err != nil {
 		n.halt(index, from, fmt.Errorf("the data of release %s cannot be converted: %w",
-			legacy.Release, err))
+			migrate.FirstRelease, err))
 		return
 	}
 	m.wills.Store(&wills)

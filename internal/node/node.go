@@ -5,8 +5,8 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/shoalmq/shoal/internal/base/disposable"
-	"github.com/shoalmq/shoal/internal/base/uptime"
+	"github.com/shoalmq/shoal/internal/base/clock"
+	"github.com/shoalmq/shoal/internal/base/clusterapi"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/node/forward"
@@ -15,7 +15,7 @@ import (
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/store/kv"
 	"github.com/shoalmq/shoal/internal/store/lease"
-	"github.com/shoalmq/shoal/internal/store/spool"
+	"github.com/shoalmq/shoal/internal/store/sessionkv"
 )
 
 // clusterNode is the part of a broker that acts for the cluster. It is the state machine of the
@@ -28,8 +28,8 @@ type clusterNode struct {
 	placement  placement
 	disks      disks
 	fullQueues fullQueues
-	storeLease *storeLease   // nil unless the nodes share a store
-	spool      *spool.Writer // nil unless backlogs are on this node's disk
+	storeLease *storeLease      // nil unless the nodes share a store
+	spool      *sessionkv.Spool // nil unless backlogs are on this node's disk
 
 	remote     remoteRoutes
 	failovers  failovers
@@ -80,7 +80,7 @@ func (n *clusterNode) Start(ctx context.Context) error {
 	if n.storeLease != nil {
 		n.Handle(renewalRequest, n.storeLease.serveRenewal)
 		n.Handle(objectionRequest, n.storeLease.serveObjection)
-		n.SetStoreLease(uptime.Deadline{})
+		n.SetStoreLease(clock.Deadline{})
 	}
 	if err := n.Open(ctx, (*stateMachine)(n)); err != nil {
 		return err
@@ -140,7 +140,7 @@ func (n *clusterNode) Stop(ctx context.Context) error {
 	}
 	n.mu.Lock()
 	for _, w := range n.wills {
-		w.Stop()
+		w.Cancel()
 	}
 	n.mu.Unlock()
 	return err
@@ -149,13 +149,13 @@ func (n *clusterNode) Stop(ctx context.Context) error {
 // New returns the broker of a node in the cluster c. cfg.Storage must be nil, or a
 // FencedStorage that all nodes share. New does no I/O and starts no goroutine.
 func New(cfg engine.Config, c membership.Replicator) *engine.Broker {
-	b := engine.New(cfg)
-	newClusterNode(b, c, leaseConfig(cfg), nil)
-	return b
+	return NewReplica(cfg, c, nil)
 }
 
 // NewReplica is New for a disposable replica, whose cfg.Storage must be a FencedStorage.
-func NewReplica(cfg engine.Config, c membership.Replicator, log disposable.Log) *engine.Broker {
+func NewReplica(cfg engine.Config, c membership.Replicator,
+	log clusterapi.StatelessLog,
+) *engine.Broker {
 	b := engine.New(cfg)
 	newClusterNode(b, c, leaseConfig(cfg), log)
 	return b
@@ -171,7 +171,7 @@ func leaseConfig(cfg engine.Config) lease.Config {
 // newClusterNode makes b a node of the cluster c. store.Store is nil if the nodes share no store,
 // and replica is nil for a named node.
 func newClusterNode(b *engine.Broker, c membership.Replicator, store lease.Config,
-	replica disposable.Log,
+	replica clusterapi.StatelessLog,
 ) *clusterNode {
 	shared := store.Store
 	n := &clusterNode{

@@ -38,8 +38,8 @@ type placement interface {
 	// loadAdopted is load for a session that this node has adopted at a time.
 	loadAdopted(in *engine.FailoverSession, at int64) (found bool, err error)
 
-	// willRestored is called for a restored will whose delay has begun now, because the replicated
-	// state does not know when its client has disconnected.
+	// willRestored is called for a restored will whose delay has started now, because the
+	// replicated state does not know when its client has disconnected.
 	willRestored(w *engine.Will)
 
 	// begin returns when the replicated state has the sessions of an earlier cluster, which the
@@ -104,7 +104,7 @@ func (p logPlacement) transfer(ctx context.Context, s *engine.Session, index uin
 	if err := p.n.b.FlushStore(ctx); err != nil {
 		return nil, err
 	}
-	return s.Transfer(ctx, index, stored)
+	return s.Place().Transfer(ctx, index, stored)
 }
 
 // commitMove also proposes the messages that arrived for the session since it left its previous
@@ -118,7 +118,7 @@ func (p logPlacement) commitMove(ctx context.Context, s *engine.Session, m fsm.M
 	}
 	if s == nil {
 		propose(m.Command())
-	} else if !s.ProposeMove(m, propose) { // the cluster has evicted this node meanwhile
+	} else if !s.Place().ProposeMove(m, propose) { // the cluster has evicted this node meanwhile
 		p.n.DiscardUnlessNewer(s)
 		return engine.ErrSuperseded
 	}
@@ -144,7 +144,7 @@ func (p logPlacement) onMoveResult(s *engine.Session, m fsm.Move, result any, er
 	}
 	switch {
 	case moved && s != nil:
-		s.MoveCommitted()
+		s.Place().MoveCommitted()
 	case s != nil:
 		n.DiscardUnlessNewer(s)
 	}

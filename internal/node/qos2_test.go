@@ -13,7 +13,6 @@ import (
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/engine"
-	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -57,7 +56,7 @@ func TestMessageComesAgainWhileASessionArrives(t *testing.T) {
 	for name, arrives := range map[string]func(*engine.Session){
 		"has come": func(s *engine.Session) {
 			known := &s.Internals().B.Cluster().State().Delivered
-			setPhase(s, phase.Committing)
+			setPhase(s, engine.PhaseCommitting)
 			s.Internals().PhaseData().History = known.ReadHistory(codec.NewReader(known.AppendHistory(nil, "m")), "m")
 		},
 		"is kept here": func(s *engine.Session) { makePersistent(s) },
@@ -120,7 +119,7 @@ func TestMessageComesAgainWhileASessionIsOnItsWay(t *testing.T) {
 			propagateRoutes(owner)
 			_, err := owner.offer(t.Context(), "m", 2, false, false)
 			require.NoError(t, err)
-			setPhase(s, phase.Fetching)
+			setPhase(s, engine.PhaseFetching)
 			receive := func(n *testNode, number uint64, again uint64) {
 				o := core.Origin{PacketID: 7 + uint16(number), At: 5, Again: again}
 				r := engine.RoutedFixture{
@@ -180,7 +179,7 @@ func TestSuccessorIsAskedAgainWhoHasAMessage(t *testing.T) {
 	})
 }
 
-// Guarantee 4: a publisher completes a QoS 2 exchange and begins the next one with the same packet
+// Guarantee 4: a publisher completes a QoS 2 exchange and starts the next one with the same packet
 // identifier. The end of the first exchange is replicated late, after the second message was
 // delivered. It must not delete the record of who has the second message. Otherwise the subscribers
 // would get this message twice if the publisher's node failed.
@@ -196,7 +195,7 @@ func TestEndOfAnExchangeDoesNotEndTheNext(t *testing.T) {
 			return changesNow(pub)
 		},
 		"shared store": func(n *clusterNode, pub *engine.Session) []byte {
-			return append(fsm.DedupRecordsCommand(), pub.DedupRecordForRelease(7)...)
+			return append(fsm.DedupRecordsCommand(), pub.Place().DedupRecordForRelease(7)...)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
-	"github.com/shoalmq/shoal/internal/broker/trace"
+	"github.com/shoalmq/shoal/internal/broker/monitor"
 	"github.com/shoalmq/shoal/internal/node/forward"
 	"github.com/shoalmq/shoal/internal/store/kv"
 	"github.com/shoalmq/shoal/packets"
@@ -98,7 +98,7 @@ func (n *clusterNode) receiveOne(batch *engine.Batch, rd *codec.Reader, in *inbo
 	}
 	record = record[:len(record)-len(rd.Rest())]
 	r.BeginForwarded(f, index, batch.Nano())
-	n.b.TraceHop(trace.Received, r, in.from)
+	n.b.TraceHop(monitor.TraceReceived, r, in.from)
 	if f.SequenceFailed() {
 		n.FailedSequences().Add(f.Sequence)
 	}

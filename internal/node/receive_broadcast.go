@@ -84,9 +84,9 @@ func (w *nodeBatch) mayBeOvertaken() bool {
 		f.FailoverIndex == 0
 }
 
-// deliverInBackground begins to deliver the message in the batch if it has many recipients, or
-// follows such a message of its publisher. It reports whether it has. record is its encoding.
-// If the message may not pass to the background, it waits for the publisher's earlier ones.
+// deliverInBackground starts to deliver the message in the batch if it has many recipients, or
+// follows such a message of its publisher. It reports whether it has. record is its encoding. If
+// the message may not pass to the background, it waits for the publisher's earlier ones.
 func (n *clusterNode) deliverInBackground(batch *engine.Batch, record []byte, in *inbound) bool {
 	w := nodeBatchOf(batch)
 	publisher := batch.Routed().Publisher()

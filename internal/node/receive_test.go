@@ -216,7 +216,7 @@ func TestEndOfARestoredSessionReleasesNobody(t *testing.T) {
 				ClientID: "client", Stored: &fsm.Session{},
 				Placement: *n.State().Placement("client"),
 			})
-			s.FinishRestore()
+			s.Place().FinishRestore()
 			s.End()
 			synctest.Wait() // its time is over as well
 			for _, cmd := range proposed {

@@ -10,7 +10,6 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/outbox"
 	"github.com/shoalmq/shoal/internal/broker/engine"
-	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/record"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -163,25 +162,25 @@ func (m *logModel) failOver() {
 	if in == nil || m.IntN(3) > 0 {
 		return
 	}
-	*m.s.Internals().Changes = nil
+	m.s.SetChanges(nil)
 	m.reserved = nil
 	m.n.b.Sessions().Internals().Remove(m.s)
 	m.s = m.n.RestoreSession(in)
 	m.s.Queue().SetLimits(&m.limits)
-	m.s.FinishRestore()
+	m.s.Place().FinishRestore()
 	stopExpiry(m.s)
 }
 
 // move moves the session to another node, while both nodes get messages for it.
 func (m *logModel) move() {
 	m.s.Queue().Detach()
-	if m.IntN(3) > 0 || m.s.Queue().Reserved() > 0 || m.s.BeginTransfer() != nil {
+	if m.IntN(3) > 0 || m.s.Queue().Reserved() > 0 || m.s.Place().BeginTransfer() != nil {
 		return
 	}
 	stored := m.s.LastNumber()
 	m.propose()
 	next := m.session()
-	enterPhase(next, phase.Fetching)
+	enterPhase(next, engine.PhaseFetching)
 	m.arrive(m.s)
 	answer, err := m.s.Internals().EncodeTransfer(0, stored)
 	require.NoError(m.t, err)

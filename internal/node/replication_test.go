@@ -15,7 +15,6 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/outbox"
 	"github.com/shoalmq/shoal/internal/broker/engine"
-	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/node/replication"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/state/fsm"
@@ -224,7 +223,7 @@ func (s *testNode) replicate() {
 	synctest.Wait()
 }
 
-// Guarantee 2: a wait may begin after the changes that it is for have failed. It ends only when
+// Guarantee 2: a wait may start after the changes that it is for have failed. It ends only when
 // they have been proposed again.
 func TestWaitAfterARefusalLastsUntilTheRepetition(t *testing.T) {
 	withRejection(t, errs.ErrNotReplicated, func(t *testing.T, n *testNode, c rejectingCluster) {
@@ -244,7 +243,7 @@ func TestWaitAfterARefusalFailsIfThereIsNoRepetition(t *testing.T) {
 		c.err.Store(nil)
 		time.AfterFunc(engine.StoreRetryInterval/2, func() {
 			n.endTerm()
-			m.Internals().Disown(phase.Evicted)
+			m.Internals().Disown(engine.PhaseEvicted)
 		})
 		require.Error(t, n.flushJournal(t.Context()))
 	})
@@ -258,7 +257,7 @@ func TestReplicationGoesOnAfterARepetitionWasCancelled(t *testing.T) {
 		n.replicate()
 		c.err.Store(nil)
 		n.endTerm()
-		old.Internals().Disown(phase.Evicted)
+		old.Internals().Disown(engine.PhaseEvicted)
 		n.persistentSession("new")
 		time.Sleep(5 * engine.StoreRetryInterval)
 		require.NoError(t, n.flushJournal(t.Context()))
@@ -293,7 +292,8 @@ func TestWaitsFailAfterTheReplicatorWasClosed(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 				defer cancel()
 				result := make(chan packets.ReasonCode)
-				n.b.Internals().WhenStored(func(c packets.ReasonCode) { result <- c }, ack.DurabilityQuorum)
+				stored := ack.NewPending(func(c packets.ReasonCode) { result <- c })
+				n.b.Internals().Journal.Enqueue(stored, ack.DurabilityQuorum)
 				require.Equal(t, packets.ServerShuttingDown, <-result)
 				n.cancel()
 				synctest.Wait()
@@ -312,7 +312,7 @@ func TestHopelessChangesDelayNobody(t *testing.T) {
 	}{
 		"too large": {errs.ErrCommandTooLarge, func(*testNode) {}},
 		"session is lost": {errs.ErrNotReplicated, func(n *testNode) {
-			n.persistentSession("lost").Internals().Disown(phase.Evicted)
+			n.persistentSession("lost").Internals().Disown(engine.PhaseEvicted)
 		}},
 		"node has joined again": {errs.ErrNotReplicated, func(n *testNode) {
 			n.endTerm()
@@ -421,19 +421,17 @@ func TestRefusedReleaseIsRepeated(t *testing.T) {
 				n.State().StoreForTest("m").Expiry = 60
 
 				n.newSession("m").Internals().ProposeEnd(3)
-				time.Sleep(10 * time.Second)
-				synctest.Wait()
+				synctest.Sleep(10 * time.Second)
 				tc.meanwhile(n)
 				log.fails.Store(false)
-				time.Sleep(10 * time.Second)
-				synctest.Wait()
+				synctest.Sleep(10 * time.Second)
 				require.Equal(t, tc.stored, n.State().Stored("self", "m") != nil)
 			})
 		})
 	}
 }
 
-// Guarantee 5: the client has begun a new session on y, so the release of the old one has no
+// Guarantee 5: the client has started a new session on y, so the release of the old one has no
 // effect. It is not repeated, because it would delete the new session if this node takes that over.
 func TestReleaseWithoutEffectIsNotRepeated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

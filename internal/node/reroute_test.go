@@ -33,8 +33,7 @@ func TestWhatComesBackStaysInOrder(t *testing.T) {
 		batches[0].fail()
 		n.State().ChangeForTest(func(f fsm.Facts) { f.Failures["x"] = failureAt(11, "y") }) // lost again
 		batches[1].fail()
-		time.Sleep(time.Second)
-		synctest.Wait()
+		synctest.Sleep(time.Second)
 		require.Equal(t, []string{"1", "2"}, n.accept("y", n.takeBatches()))
 		n.wait()
 	})
@@ -151,12 +150,10 @@ func TestRestartedNodeGetsWhatItWasSentBeforeATransfer(t *testing.T) {
 		}()
 		synctest.Wait()
 		n.machine().NodeUp(9, membership.Node{Name: "x"})
-		time.Sleep(time.Second)
-		synctest.Wait()
+		synctest.Sleep(time.Second)
 		require.Nil(t, answer)
 		batches[0].fail()
-		time.Sleep(time.Second)
-		synctest.Wait()
+		synctest.Sleep(time.Second)
 		require.Equal(t, codec.AppendUint(codec.AppendUint(record.New(), 9), 2), answer)
 		require.Equal(t, []string{"1"}, n.accept("x", n.takeBatches()))
 		n.cancelAndWait()
@@ -164,7 +161,7 @@ func TestRestartedNodeGetsWhatItWasSentBeforeATransfer(t *testing.T) {
 }
 
 // Guarantee 8: a node restarts. It is sent again what its earlier run had not accepted. A newer
-// message waits until all of this has left, also if the first part has already been accepted.
+// message waits until all of this has left, even if the first part has already been accepted.
 func TestWhatARestartedNodeIsSentAgainGoesFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "x")
@@ -180,8 +177,7 @@ func TestWhatARestartedNodeIsSentAgainGoesFirst(t *testing.T) {
 			for _, f := range part {
 				f.fail()
 			}
-			time.Sleep(time.Second)
-			synctest.Wait()
+			synctest.Sleep(time.Second)
 			got = append(got, n.accept("x", n.takeBatches())...)
 			synctest.Wait()
 		}
@@ -206,15 +202,13 @@ func TestSessionWaitsForWhatItsRestartedNodeIsSentAgain(t *testing.T) {
 		var last forward.BatchID
 		go func() { last, _ = n.Forwarder.Internals().FlushTo(t.Context(), "x", 9) }()
 		for _, part := range [][]forwardedBatch{batches[:2], batches[2:]} {
-			time.Sleep(time.Second)
-			synctest.Wait()
+			synctest.Sleep(time.Second)
 			require.Zero(t, last)
 			for _, f := range part {
 				f.fail()
 			}
 		}
-		time.Sleep(time.Second)
-		synctest.Wait()
+		synctest.Sleep(time.Second)
 		require.Equal(t, forward.BatchID{Index: 9, Number: 4}, last)
 		require.Equal(t, []string{"1", "2", "3"}, n.accept("x", n.takeBatches()))
 		n.cancelAndWait()
@@ -294,8 +288,7 @@ func TestWhatWaitedForAFailedSuccessorGoesToTheNextOne(t *testing.T) {
 		n.publish("y", "new")
 		n.publish("z", "3")
 		fromX[0].fail()
-		time.Sleep(time.Second)
-		synctest.Wait()
+		synctest.Sleep(time.Second)
 		got := make(map[string][]string)
 		for batches := n.takeBatches(); len(batches) > 0; batches = n.takeBatches() {
 			for _, f := range batches {
@@ -430,8 +423,7 @@ func TestNodeThatRestartedTwiceDoesNotWaitForItself(t *testing.T) {
 		sm.NodeUp(9, membership.Node{Name: "x"})
 		sm.NodeUp(12, membership.Node{Name: "x"})
 		sent[0].fail()
-		time.Sleep(time.Second)
-		synctest.Wait()
+		synctest.Sleep(time.Second)
 		require.Equal(t, []string{"1"}, n.accept("x", n.takeBatches()))
 		n.cancelAndWait()
 	})

@@ -74,7 +74,7 @@ func (n *clusterNode) Route(batch *engine.Batch) (matched bool) {
 	return matched
 }
 
-// matchRoutes finds the routes for the message in the batch. If a node fails meanwhile, it begins
+// matchRoutes finds the routes for the message in the batch. If a node fails meanwhile, it starts
 // again: the routes may lead to the successors only, who would expect a message that was routed
 // before the failure to come back from the failed node.
 func (n *clusterNode) matchRoutes(batch *engine.Batch) []route {
@@ -265,7 +265,7 @@ type remoteRoutes struct {
 
 	mu   sync.Mutex
 	held []heldRoute
-	// heldInherited has the failovers in progress that have sessions of absent clients. The routes
+	// heldInherited has the failovers in progress that have sessions of offline clients. The routes
 	// that this node has inherited lead to these.
 	heldInherited []uint64
 }

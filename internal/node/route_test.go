@@ -19,6 +19,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/routes"
 	"github.com/shoalmq/shoal/internal/node/forward"
 	"github.com/shoalmq/shoal/internal/state/fsm"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -27,7 +28,7 @@ import (
 // knew of the failure. Otherwise the successor expects it to come back from x.
 func TestFailureWhileAMessageIsMatched(t *testing.T) {
 	const many = 20_000
-	for i := range 30 {
+	for i := range longtest.Or(t, 5, 30) {
 		n := newTestNode(t, "x", "y", "z")
 		n.State().SetRoute("x", "+", fsm.Members{All: 1})
 		index := n.remote.index.Load()

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
+	"time"
 
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/inproc"
@@ -66,5 +68,29 @@ func (sm *stateMachine) Serve(ctx context.Context, node string, req []byte) ([]b
 		return n.ServeNamed(ctx, node, r)
 	default:
 		return nil, fmt.Errorf("shoal: unknown request %d", kind)
+	}
+}
+
+// onEach calls ask for some nodes at once, and returns their errors when all calls have returned.
+func onEach(nodes []string, ask func(node string) error) (err error) {
+	results := make(chan error, len(nodes))
+	for _, node := range nodes {
+		go func() { results <- ask(node) }()
+	}
+	for range nodes {
+		err = errors.Join(err, <-results)
+	}
+	return err
+}
+
+// report sends a request to all other members, on goroutines of asking. It ignores errors, because
+// the next report takes the place of one that is lost.
+func (n *clusterNode) report(asking *sync.WaitGroup, name string, request []byte) {
+	for _, node := range n.OtherMembers() {
+		asking.Go(func() {
+			ctx, cancel := context.WithTimeout(n.Context(), time.Second)
+			defer cancel()
+			_, _ = n.Ask(ctx, node, name, request)
+		})
 	}
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/shoalmq/shoal/internal/node/forward"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/record"
-	"github.com/shoalmq/shoal/internal/state/sequence"
+	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -50,7 +50,7 @@ func (h *ownerWithStore) takes(number uint64) bool {
 	h.last++
 	r := engine.RoutedFixture{
 		Packet: &packets.Publish{TopicName: "t", QoS: 1}, Publisher: "p",
-		ID: engine.MsgID{Origin: 4, Number: h.last}, Sequence: sequence.ID{Origin: 4, Number: number},
+		ID: engine.MsgID{Origin: 4, Number: h.last}, Sequence: core.SequenceID{Origin: 4, Number: number},
 	}.Build()
 	before := h.s.Queue().Len()
 	batch := batchOf(r)
@@ -79,7 +79,7 @@ func TestOfferedSessionTakesWhatItsNextOwnerCollects(t *testing.T) {
 		h := newOwnerWithStore(t)
 		h.storeIs(kv.RefusingWrites)
 		require.False(t, h.takes(1))
-		_, err := h.s.EncodeOffer()
+		_, err := h.s.Place().EncodeOffer()
 		require.NoError(t, err)
 		require.False(t, h.takes(1))
 		require.True(t, h.takes(2))
@@ -93,7 +93,7 @@ func TestOfferedSessionTakesWhatItsNextOwnerCollects(t *testing.T) {
 func TestSuccessorLearnsOfAFailedSequence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "x", "y")
-		id := sequence.ID{Origin: 4, Number: 1}
+		id := core.SequenceID{Origin: 4, Number: 1}
 		defer n.cancel()
 		var codes []packets.ReasonCode
 		for range 2 {
@@ -134,7 +134,7 @@ func TestSuccessorLearnsOfFailedSequencesBeforeItOffers(t *testing.T) {
 	arrive := sync.OnceFunc(func() {
 		batch := batchOf(engine.RoutedFixture{
 			Packet: &packets.Publish{TopicName: "t", QoS: 1}, Publisher: "p", Target: reroute.Target{FailoverIndex: 9},
-			ID: engine.MsgID{Origin: 4, Number: 100}, Sequence: sequence.ID{Origin: 4, Number: 1}, SequenceFailed: true,
+			ID: engine.MsgID{Origin: 4, Number: 100}, Sequence: core.SequenceID{Origin: 4, Number: 1}, SequenceFailed: true,
 		}.Build())
 		forward.StampBatch(batch, forward.BatchID{Index: 9, Number: 1})
 		h.machine().Receive("x", batch, func(error) {})

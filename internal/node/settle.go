@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"errors"
 	"slices"
 
 	"github.com/shoalmq/shoal/internal/base/syncx"
@@ -25,15 +24,7 @@ const (
 // accepted or refused.
 func (n *clusterNode) Settle(ctx context.Context) error {
 	nodes := append(n.OtherMembers(), n.Name())
-	results := make(chan error, len(nodes))
-	for _, node := range nodes {
-		go func() { results <- n.askToSettle(ctx, node) }()
-	}
-	var err error
-	for range nodes {
-		err = errors.Join(err, <-results)
-	}
-	return err
+	return onEach(nodes, func(node string) error { return n.askToSettle(ctx, node) })
 }
 
 // askToSettle also returns nil when the node is evicted, because it then acknowledges nothing more.
@@ -50,7 +41,7 @@ func (n *clusterNode) askToSettle(ctx context.Context, node string) error {
 	return nil
 }
 
-// serveSettle answers settleRequest. It begins again if the members change, because messages then
+// serveSettle answers settleRequest. It starts again if the members change, because messages then
 // come back from a failed node.
 func (n *clusterNode) serveSettle(ctx context.Context, _ string, _ []byte) ([]byte, error) {
 	steps := []func(context.Context) error{

@@ -16,7 +16,6 @@ import (
 	"github.com/shoalmq/shoal/internal/base/outbox"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
-	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/broker/reroute"
 	"github.com/shoalmq/shoal/internal/node/forward"
 	"github.com/shoalmq/shoal/internal/node/replication"
@@ -223,7 +222,7 @@ func (s *testNode) restoredAt(index uint64, id, filter string) *engine.Session {
 		Subscriptions: fsm.SubscriptionsOf(map[string][]byte{filter: storedSubscription(filter, 1)}),
 	}
 	m := s.RestoreSession(&engine.FailoverSession{ClientID: id, Stored: stored, Placement: fsm.Placement{FailoverIndex: index}})
-	m.FinishRestore()
+	m.Place().FinishRestore()
 	return m
 }
 
@@ -347,7 +346,7 @@ func (n *clusterNode) proposeChanges() { n.logStore.Internals().Propose() }
 
 // flushJournal waits until a majority has the changes of the node's sessions.
 func (n *clusterNode) flushJournal(ctx context.Context) error {
-	return n.b.Internals().FlushJournal(ctx, ack.DurabilityQuorum)
+	return n.b.FlushStore(ctx)
 }
 
 // redeliver gives an entry to another member of its group, and ignores the result.
@@ -388,16 +387,16 @@ func markPersistent(s *engine.Session) {
 func setExpiry(s *engine.Session, seconds uint32) { *s.Internals().Expiry = seconds }
 
 // setPhase puts a session into a phase, whether or not it may follow the present one.
-func setPhase(s *engine.Session, p phase.Phase) { *s.Internals().Phase = p }
+func setPhase(s *engine.Session, p engine.Phase) { *s.Internals().Phase = p }
 
 // setQoS changes the QoS of a subscription.
 func setQoS(s *engine.Session, filter string, qos packets.QoS) {
 	*s.Internals().Subs.Get(filter).Internals().QoS = qos
 }
 
-func lockSession(s *engine.Session) { s.Internals().Mu.Lock() }
+func lockSession(s *engine.Session) { s.Internals().Lock() }
 
-func unlockSession(s *engine.Session) { s.Internals().Mu.Unlock() }
+func unlockSession(s *engine.Session) { s.Internals().Unlock() }
 
 func stopExpiry(s *engine.Session) { s.Internals().StopExpiry() }
 
@@ -408,7 +407,7 @@ func outboxOf(s *engine.Session) *outbox.Buffer { return connOf(s).Internals().O
 
 // storedOps returns the operations that write all of a session.
 func storedOps(s *engine.Session) []kv.Op {
-	return append([]kv.Op{s.MetaOp()}, s.Internals().WholeOps()...)
+	return append([]kv.Op{s.Place().MetaOp()}, s.Internals().WholeOps()...)
 }
 
 // storedSubscription returns a subscription as it is stored.
@@ -441,7 +440,7 @@ func batchOf(r *engine.Routed, groups ...string) []byte {
 func setEpoch(s *engine.Session, epoch uint64) { *s.Internals().Epoch = epoch }
 
 // enterPhase changes the phase of a session as the broker does.
-func enterPhase(s *engine.Session, p phase.Phase) { s.Internals().Enter(p) }
+func enterPhase(s *engine.Session, p engine.Phase) { s.Internals().Enter(p) }
 
 // beginMove makes messages for a session wait until its move is committed.
 func beginMove(s *engine.Session) { allocate(s.Internals().Move()) }
@@ -466,7 +465,7 @@ func setOrigin(batch *engine.Batch, o *core.Origin) { *batch.Routed().Internals(
 
 // stampRouted marks the message of a batch as routed with the members that the node knows now.
 func (n *clusterNode) stampRouted(batch *engine.Batch) {
-	*batch.Routed().Internals().RoutedIndex = n.Member.Internals().BegunAt.Load()
+	batch.Routed().RoutedAt(n.Member.Internals().BegunAt.Load())
 }
 
 func (n *clusterNode) newOutbox() *outbox.Buffer {

@@ -40,14 +40,14 @@ func (st *sharedStore) Of(spaces []string) engine.Store {
 
 // write adds changes of a session's Space.
 func (st *sharedStore) write(s *engine.Session, dedupRecord []byte, ops ...kv.Op) {
-	st.log.Write(sessionkv.Space(s.ClientID()), s.Fence(), dedupRecord, ops...)
+	st.log.Write(sessionkv.Space(s.ClientID()), s.Place().Fence(), dedupRecord, ops...)
 }
 
-func (st *sharedStore) Meta(s *engine.Session) { st.write(s, nil, s.MetaOp()) }
+func (st *sharedStore) Meta(s *engine.Session) { st.write(s, nil, s.Place().MetaOp()) }
 
 func (st *sharedStore) Replace(s *engine.Session) {
 	st.logStore.Replace(s)
-	s.WriteWhole(0) // the Space may have an earlier session
+	s.Place().WriteWhole(0) // the Space may have an earlier session
 }
 
 func (st *sharedStore) Forget(s *engine.Session) {
@@ -66,7 +66,7 @@ func (st *sharedStore) Unsubscribed(s *engine.Session, filter string) {
 }
 
 func (st *sharedStore) Enqueued(s *engine.Session, e *core.Entry) {
-	st.write(s, s.DedupRecordFor(e), s.SharedEntryOp(e))
+	st.write(s, s.Place().DedupRecordFor(e), s.SharedEntryOp(e))
 }
 
 func (st *sharedStore) Sent(s *engine.Session, e *core.Entry) {
@@ -87,7 +87,7 @@ func (st *sharedStore) Received(s *engine.Session, packetID uint16) {
 
 func (st *sharedStore) Completed(s *engine.Session, packetID uint16) {
 	op := sessionkv.ReceivedOp(s.ClientID(), packetID, false)
-	st.write(s, s.DedupRecordForRelease(packetID), op)
+	st.write(s, s.Place().DedupRecordForRelease(packetID), op)
 }
 
 func (st *sharedStore) Await(a *ack.Pending, d ack.Durability) {
@@ -99,7 +99,7 @@ func (st *sharedStore) Await(a *ack.Pending, d ack.Durability) {
 }
 
 // awaitStore makes a wait until the store has everything so far. Messages that arrive while their
-// sessions are being restored are written when the failover ends, so the wait begins then.
+// sessions are being restored are written when the failover ends, so the wait starts then.
 func (st *sharedStore) awaitStore(a *ack.Pending, d ack.Durability, despiteFailure bool) {
 	wait := kv.Wait{
 		Spaces: st.spaces, DespiteFailure: despiteFailure, Sync: d == ack.DurabilityFsync,
@@ -165,18 +165,19 @@ func (st *sharedStore) StoreWill(ctx context.Context, _ *engine.Session, _ *engi
 	}
 }
 
-func (st *sharedStore) Created(s *engine.Session) { s.BeginNumbers() }
+func (st *sharedStore) Created(s *engine.Session) { s.Place().BeginNumbers() }
 
 func (st *sharedStore) Attached(s *engine.Session) { s.HoldGroupMessages() }
 
-func (st *sharedStore) FirstShare(s *engine.Session) { s.TakeFence() }
+func (st *sharedStore) FirstShare(s *engine.Session) { s.Place().TakeFence() }
 
 func (st *sharedStore) RefusesEntry(s *engine.Session, batch *engine.Batch, e *core.Entry) bool {
 	v := &nodeBatchOf(batch).store
 	failed := len(v.refusing) > 0 &&
 		slices.Contains(v.refusing, st.log.Lane(sessionkv.Space(s.ClientID())).Base())
-	refuses := s.RefusesInSequence(batch, e, failed)
-	if u := s.Unread(); u != nil && (failed || u.Refuses() || st.n.storeRefuses(s.ClientID())) {
+	refuses := s.Place().RefusesInSequence(batch, e, failed)
+	if u := s.Place().Unread(); u != nil &&
+		(failed || u.Refuses() || st.n.storeRefuses(s.ClientID())) {
 		st.n.FailedSequences().Add(batch.Routed().Sequence())
 		refuses = true
 	}
@@ -186,9 +187,11 @@ func (st *sharedStore) RefusesEntry(s *engine.Session, batch *engine.Batch, e *c
 
 func (st *sharedStore) Drop(s *engine.Session) { st.logStore.Drop(s) }
 
-func (st *sharedStore) Restored(s *engine.Session, rewrite bool) { s.WriteRestored(rewrite) }
+func (st *sharedStore) Restored(s *engine.Session, rewrite bool) {
+	s.Place().WriteRestored(rewrite)
+}
 
-func (st *sharedStore) PagedChanged(s *engine.Session) { s.WriteBacklog() }
+func (st *sharedStore) PagedChanged(s *engine.Session) { s.Place().WriteBacklog() }
 
 // storeRefuses reports whether the shard of a session has failed for so long that messages are
 // refused.
@@ -204,7 +207,7 @@ func (st *sharedStore) HasSequences() bool { return true }
 func (st *sharedStore) StoreNew(ctx context.Context, s *engine.Session, epoch uint64, expiry uint32,
 	present bool,
 ) error {
-	if expiry == 0 || (!s.WriteIfNew(epoch, expiry) &&
+	if expiry == 0 || (!s.Place().WriteIfNew(epoch, expiry) &&
 		!st.log.Lane(sessionkv.Space(s.ClientID())).Fails()) {
 		return nil
 	}
@@ -228,7 +231,7 @@ func (st *sharedStore) AwaitTaker(r *engine.Routed) {
 		return
 	}
 	var fence kv.Fence
-	taker.Visit(func() { fence = taker.Fence() })
+	taker.Visit(func() { fence = taker.Place().Fence() })
 	a.Add()
 	stored := ack.NewPending(nil)
 	st.AwaitDespiteFailure(stored, r.Durability())

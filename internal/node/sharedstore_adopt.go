@@ -6,10 +6,9 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/shoalmq/shoal/internal/migrate/broadcasts"
+	"github.com/shoalmq/shoal/internal/migrate"
 	"github.com/shoalmq/shoal/internal/store/kv"
 	"github.com/shoalmq/shoal/internal/store/sessionkv"
-	"github.com/shoalmq/shoal/internal/store/spool"
 )
 
 // adoptSessions makes the sessions that a single broker has left in a store those of a new cluster.
@@ -24,7 +23,7 @@ func adoptSessions(ctx context.Context, store kv.Storage, isPaged bool) error {
 	if err != nil || len(metas) == 0 {
 		return err
 	}
-	if err := broadcasts.Convert(ctx, store); err != nil {
+	if err := migrate.Broadcasts(ctx, store); err != nil {
 		return err
 	}
 	body, err := firstKey(ctx, store, kv.SpaceBodies, nil)
@@ -35,7 +34,7 @@ func adoptSessions(ctx context.Context, store kv.Storage, isPaged bool) error {
 		if body == nil {
 			return nil
 		}
-		return spool.ShareInStore(ctx, store, isPaged, space)
+		return sessionkv.ShareInStore(ctx, store, isPaged, space)
 	}
 	for some := range slices.Chunk(metas, restoredAtOnce) {
 		var adopted, deleted []kv.Op

@@ -11,11 +11,10 @@ import (
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/broker/admission"
+	"github.com/shoalmq/shoal/internal/broker/bans"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
-	"github.com/shoalmq/shoal/internal/broker/mirror"
-	"github.com/shoalmq/shoal/internal/broker/phase"
+	"github.com/shoalmq/shoal/internal/broker/persist"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/record"
 	"github.com/shoalmq/shoal/internal/state/table"
@@ -77,7 +76,7 @@ func (sharedPlacement) begin(ctx context.Context, j joinAttempt) error {
 				"node", n.Name(), "error", err)
 			logged = true
 		}
-		syncx.Sleep(ctx, mirror.StartInterval)
+		syncx.Sleep(ctx, persist.CanaryStartInterval)
 	}
 }
 
@@ -149,18 +148,18 @@ func (j joinAttempt) restoreAll(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("shoal: restore retained messages: %w", err)
 	}
-	bans, err := j.restoreSpace(ctx, kv.SpaceBans, func(r *codec.Reader) []byte {
-		ban := admission.ReadBan(r)
+	banCount, err := j.restoreSpace(ctx, kv.SpaceBans, func(r *codec.Reader) []byte {
+		ban := bans.Read(r)
 		if r.Err() != nil {
 			return nil
 		}
-		return admission.BanCommand(ban, false, time.Now())
+		return bans.Command(ban, false, time.Now())
 	})
 	if err != nil {
 		return fmt.Errorf("shoal: restore bans: %w", err)
 	}
-	n.Log().Info("the new cluster begins with the data in the store",
-		"sessions", sessions, "wills", wills, "retained", messages, "bans", bans, "took",
+	n.Log().Info("the new cluster starts with the data in the store",
+		"sessions", sessions, "wills", wills, "retained", messages, "bans", banCount, "took",
 		time.Since(began).Round(time.Millisecond))
 	return nil
 }
@@ -173,20 +172,27 @@ func (j joinAttempt) restoreTables(ctx context.Context) error {
 	return err
 }
 
+// runColdStart creates the sessions of an earlier cluster, or imported ones, in a failover.
+func (j joinAttempt) runColdStart(ctx context.Context, own []engine.FailoverSession, imported bool,
+) error {
+	n := j.n
+	if err := j.ifMember(func() {
+		n.failovers.add(&failover{
+			index: n.AppliedIndex(), failed: n.Name(), sessions: own, term: n.Term(),
+			coldStart: true, imported: imported,
+		})
+	}); err != nil {
+		return err
+	}
+	return n.failovers.Await(ctx)
+}
+
 // restoreClaimed creates and replicates the sessions that claimSessions has returned.
 func (j joinAttempt) restoreClaimed(ctx context.Context, own []engine.FailoverSession) (count int,
 	err error,
 ) {
 	n := j.n
-	if err := j.ifMember(func() {
-		n.failovers.add(&failover{
-			index: n.AppliedIndex(), failed: n.Name(), sessions: own,
-			term: n.Term(), coldStart: true,
-		})
-	}); err != nil {
-		return 0, err
-	}
-	if err := n.failovers.Await(ctx); err != nil {
+	if err := j.runColdStart(ctx, own, false); err != nil {
 		return 0, err
 	}
 	// If this node fails, a successor must not find the old exchanges in the store.
@@ -262,7 +268,7 @@ func (j joinAttempt) claimSessions(ctx context.Context, ids []string) (own []eng
 // session has ended since it was restored.
 func (n *clusterNode) replicateRestored(s *engine.Session) (lives bool) {
 	s.VisitLive(func(s *engine.Session) {
-		lives = s.Phase() == phase.Owned
+		lives = s.Phase() == engine.PhaseOwned
 		if lives {
 			n.logStore.Replace(s)
 			s.Replaced()

@@ -76,7 +76,7 @@ func (o *oneSessionStore) Scan(_ context.Context, space string, _ []byte,
 	return nil
 }
 
-// Guarantee 5: a new cluster begins with the sessions in the store, and the node that restores them
+// Guarantee 5: a new cluster starts with the sessions in the store, and the node that restores them
 // fails. Its successors must not take the messages that were accepted in the last cluster for ones
 // that were not. So the log has a session only when the store no longer has the old exchanges.
 func TestRestoredSessionIsStoredBeforeItHasSuccessors(t *testing.T) {
@@ -285,7 +285,7 @@ func (l *boundedLog) ProposeAsync(cmd []byte, done func(any, error)) {
 }
 
 // The store has more than the replicated log accepts at once. If the restorer proposed it all, it
-// would fail and begin again for ever, and no node would serve clients.
+// would fail and start again forever, and no node would serve clients.
 func TestLargeStoreIsRestoredInParts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t)
@@ -339,9 +339,9 @@ func (u *unopenedStore) Open(context.Context) error {
 
 func (u *unopenedStore) because(why error) { u.why.Store(&why) }
 
-// A node is restarted while the store that all nodes share is away. It must start nevertheless: the
-// others may need it for a majority, and most clients need no store. But it must not start if the
-// store refuses it.
+// A node is restarted while the store that all nodes share is offline. It must start nevertheless:
+// the others may need it for a majority, and most clients need no store. But it must not start if
+// the store refuses it.
 func TestNodeStartsWhileTheStoreIsUnavailable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := new(unopenedStore)

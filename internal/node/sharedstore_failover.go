@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"iter"
 	"math"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -17,6 +18,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/routes"
 	"github.com/shoalmq/shoal/internal/state/fsm"
+	"github.com/shoalmq/shoal/internal/state/naming"
 	"github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
 	"github.com/shoalmq/shoal/internal/store/sessionkv"
@@ -230,13 +232,14 @@ func (n *clusterNode) loadStored(ctx context.Context, in *engine.FailoverSession
 	if err != nil {
 		return false, fmt.Errorf("shoal: load session: %w", err)
 	}
-	if hasGoneBack && !engine.IsOwnSession(in.ClientID) {
+	if hasGoneBack && !naming.IsReserved(in.ClientID) {
 		l.Session.SetReceived(session.LossID, true)
 		in.IsIncomplete = true
 	}
-	if engine.IsOwnSession(in.ClientID) && in.Stored != nil && in.Stored.Subscriptions.Len() > 0 {
+	if naming.IsReserved(in.ClientID) && in.Stored != nil && in.Stored.Subscriptions.Len() > 0 {
 		// If the store has lost such a session, it goes on with what the replicated log has.
-		// Otherwise its messages would be acknowledged and lost until the program subscribes again.
+		// Otherwise its messages would be acknowledged and lost until the application subscribes
+		// again.
 		l.Session.Subscriptions = in.Stored.Subscriptions
 		if !l.Found {
 			l.Session.Expiry = in.Stored.Expiry
@@ -354,12 +357,7 @@ func (n *clusterNode) refuseUnreadable(x *unreadableIndex, topic string, qos pac
 // isForUnreadable reports whether the message is for one of these shared groups, and no member on
 // this node can take it except sessions that cannot be read.
 func (n *clusterNode) isForUnreadable(name string, groups []string, qos packets.QoS) bool {
-	for _, g := range groups {
-		if g == name && !n.b.Groups().Get(g).Count().AnyFor(qos) {
-			return true
-		}
-	}
-	return false
+	return slices.Contains(groups, name) && !n.b.Groups().Get(name).Count().AnyFor(qos)
 }
 
 // hasWaited reports whether reading a session has taken so long since a given time that nobody

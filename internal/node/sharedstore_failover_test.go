@@ -48,7 +48,7 @@ func TestSuccessorRecordsWhatTheFailedNodeHadNot(t *testing.T) {
 			in := &engine.FailoverSession{ClientID: "m", Placement: o, Stored: &fsm.Session{}}
 			applyLoaded(in, stored)
 			m := n.RestoreSession(in)
-			m.FinishRestore()
+			m.Place().FinishRestore()
 			n.connect(m)
 			lockSession(m)
 			defer unlockSession(m)
@@ -66,7 +66,7 @@ func TestSuccessorRecordsWhatTheFailedNodeHadNot(t *testing.T) {
 }
 
 // A member of a shared group reserves a QoS 2 message for redelivery, and rolls that back. The
-// exchange with the publisher is over. So the packet identifier's next message is a new one, also
+// exchange with the publisher is over. So the packet identifier's next message is a new one, even
 // if it is sent again after the publisher's node failed, and the group must get it.
 func TestRolledBackMessageIsNotRecordedAgain(t *testing.T) {
 	for _, takesBack := range []bool{false, true} {
@@ -148,7 +148,7 @@ func (s *slowStore) Scan(ctx context.Context, space string, from []byte,
 }
 
 // Guarantee 5: a node takes over a session, and needs longer than FailureTimeout to read it,
-// because its link to the shared store is slow. It must read the session to its end, and not begin
+// because its link to the shared store is slow. It must read the session to its end, and not start
 // anew each time. Meanwhile nobody waits for the session for longer than FailureTimeout.
 func TestSessionIsReadOverASlowLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -194,8 +194,8 @@ func (s *lateStore) Scan(ctx context.Context, space string, from []byte,
 	return s.oneSessionStore.Scan(ctx, space, from, fn)
 }
 
-// Guarantee 5: a new cluster begins with the sessions in the store, which stops answering when a
-// node has just begun to read them. The node must not crash, and must continue when the store is
+// Guarantee 5: a new cluster starts with the sessions in the store, which stops answering when a
+// node has just started to read them. The node must not crash, and must continue when the store is
 // back.
 func TestStoreStopsWhileANewClusterReadsIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -205,7 +205,7 @@ func TestStoreStopsWhileANewClusterReadsIt(t *testing.T) {
 		s := n.newSession("m")
 		markPersistent(s)
 		store := &lateStore{back: time.Now().Add(2 * kv.FailureTimeout)}
-		store.ops = []kv.Op{s.MetaOp()}
+		store.ops = []kv.Op{s.Place().MetaOp()}
 		useStore(n.clusterNode, store)
 		go n.logStore.Run(n.Context())
 		go n.failovers.run()

@@ -9,21 +9,21 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/base/disposable"
-	"github.com/shoalmq/shoal/internal/base/isolation"
+	"github.com/shoalmq/shoal/internal/base/clock"
+	"github.com/shoalmq/shoal/internal/base/clusterapi"
 	"github.com/shoalmq/shoal/internal/base/release"
 	"github.com/shoalmq/shoal/internal/base/setting"
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/base/uptime"
-	"github.com/shoalmq/shoal/internal/broker/mirror"
+	"github.com/shoalmq/shoal/internal/broker/persist"
 	"github.com/shoalmq/shoal/internal/state/fsm"
+	"github.com/shoalmq/shoal/internal/store/kv"
 	"github.com/shoalmq/shoal/internal/store/lease"
 )
 
 // Only one cluster at a time may use a shared store: the one that holds its lease (package lease).
 // A new cluster acquires the lease before its cold start, and all its nodes renew it.
 //
-// A node serves clients for the duration of the lease from the beginning of each renewal. So a node
+// A node serves clients for the duration of the lease from the start of each renewal. So a node
 // that has stood still looks at the store before it serves again. A renewal that the store does not
 // answer counts for serving too, because an outage of the store must not stop clients that do not
 // need it. It does not count for writing to the store.
@@ -33,9 +33,9 @@ import (
 
 // storeLease keeps the lease of the shared store for this node.
 type storeLease struct {
-	uptime  *uptime.Clock // counts the lease, also through a suspend
+	uptime  *clock.Uptime // counts the lease, also through a suspend
 	n       *clusterNode
-	replica disposable.Log // nil unless this node is a disposable replica
+	replica clusterapi.StatelessLog // nil unless this node is a disposable replica
 	gate    lease.Gate
 	wake    chan struct{}
 	// A new cluster of named nodes needs a generation before its cold start. The method generation
@@ -71,10 +71,10 @@ type storeLease struct {
 	markedAt        time.Time
 }
 
-func newStoreLease(n *clusterNode, cfg lease.Config, replica disposable.Log) *storeLease {
+func newStoreLease(n *clusterNode, cfg lease.Config, replica clusterapi.StatelessLog) *storeLease {
 	s := &storeLease{n: n, replica: replica, wake: make(chan struct{}, 1)}
 	cfg.Simulation = n.b.Clock().Source.Simulation
-	s.uptime = uptime.New(cfg.Simulation)
+	s.uptime = clock.NewUptime(cfg.Simulation)
 	s.gate.Raised = func() uint64 { return n.State().Store().Raised }
 	s.gate.Losses = func() (lostAt, wholeAt time.Time) { return n.Mirror().Losses() }
 	s.gate.MayOpen = s.isStoreChecked
@@ -133,7 +133,8 @@ func (s *storeLease) stepNode(ctx context.Context) (err error) {
 	case s.cluster.Generation != 0:
 		err = s.keep(ctx, own, !s.displaced || s.n.Replicator().Serving())
 	case s.wanted.Swap(false) && s.acquired.Load() == 0:
-		syncx.Sleep(ctx, rand.N(mirror.StartInterval/5)) // all nodes of the cluster try it now
+		// All nodes of the cluster try it now.
+		syncx.Sleep(ctx, rand.N(persist.CanaryStartInterval/5))
 		err = s.lease.Update(ctx, own, false)
 		if err == nil {
 			var next lease.Cluster
@@ -163,14 +164,14 @@ func isNameError(err error) bool {
 	return is
 }
 
-// acquire begins a new cluster.
+// acquire starts a new cluster.
 func (s *storeLease) acquire(ctx context.Context, id uint64) (lease.Cluster, error) {
 	next, before, err := s.lease.Acquire(ctx, id)
 	if err != nil {
 		return lease.Cluster{}, err
 	}
 	if log := s.n.Log(); s.lease.HasOtherSecret(before) {
-		log.Warn("this node begins a cluster with the data of a cluster that had another secret",
+		log.Warn("this node starts a cluster with the data of a cluster that had another secret",
 			"node", s.n.Name(), "remedy", setting.Sprintf(log, "unless you have changed the secret, "+
 				"stop this node, and give its cluster its own {WithPrefix}; a {WithClusterName} "+
 				"prevents this mistake"))
@@ -249,7 +250,7 @@ func (s *storeLease) countWithoutMajority(reachesStore bool) {
 }
 
 // serveDespiteFailure follows a renewal that the store has not answered.
-func (s *storeLease) serveDespiteFailure(end uptime.Deadline) {
+func (s *storeLease) serveDespiteFailure(end clock.Deadline) {
 	if s.displaced {
 		return
 	}
@@ -263,7 +264,7 @@ func (s *storeLease) serveDespiteFailure(end uptime.Deadline) {
 func (s *storeLease) suspend() {
 	s.displaced = true
 	s.gate.Close()
-	s.n.SetStoreLease(uptime.Deadline{})
+	s.n.SetStoreLease(clock.Deadline{})
 }
 
 // maintain follows a renewal. If something fails, it is repeated after the next one.
@@ -324,7 +325,7 @@ func (n *clusterNode) StoreWarnings() (warnings []string) {
 	return warnings
 }
 
-// generation returns the generation with which this node may begin a cold start, or 0 if it must
+// generation returns the generation with which this node may start a cold start, or 0 if it must
 // ask again later.
 func (s *storeLease) generation() uint64 {
 	if generation := s.n.Generation(); generation != 0 {
@@ -389,16 +390,16 @@ func (s *storeLease) explain(err error) string {
 	case errors.Is(err, lease.ErrWatching):
 		return fmt.Sprintf("%v; this node watches it for %s before it founds a cluster, because a "+
 			"working cluster may be about to write its data again", lease.ErrWatching, lease.Duration)
-	case errors.Is(err, isolation.Err):
+	case errors.Is(err, kv.ErrIsolated):
 		return fmt.Sprintf("this replica has lost the majority of its cluster, and the primary of "+
 			"the store has lost all its replicas. Both may be cut off from a working cluster, so "+
 			"this replica founds none until the primary has a replica again, or for %s",
-			isolation.Limit)
+			kv.IsolationLimit)
 	}
 	return fmt.Sprintf("this node cannot reach the store, which says whether it may serve: %v", err)
 }
 
-// halt ends the service of a named node for good.
+// halt ends the service of a named node permanently.
 func (s *storeLease) halt(ctx context.Context, why string) {
 	n := s.n
 	s.suspend()

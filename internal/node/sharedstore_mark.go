@@ -48,7 +48,7 @@ func (s *storeLease) checkMark() error {
 	return nil
 }
 
-// hasStartedBehind reports whether this node has lately begun on a store that was behind its log.
+// hasStartedBehind reports whether this node has lately started on a store that was behind its log.
 func (s *storeLease) hasStartedBehind() bool {
 	at := s.startedBehindAt.Load()
 	return at != nil && time.Since(*at) < lossWarningTime

@@ -2,27 +2,26 @@ package node
 
 import (
 	"context"
-	"errors"
 	"slices"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/state/record"
-	"github.com/shoalmq/shoal/internal/state/sequence"
+	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
 )
 
-// This file keeps the order of publish sequences (package sequence) for nodes that share a store. A
-// session that moves must not get a message at its next owner that follows one which its previous
-// owner has refused. So the previous owner tells all nodes its failed sequences when it offers the
-// session, and fails no further sequence for that session.
+// This file keeps the order of publish sequences (session/sequence.go) for nodes that share a
+// store. A session that moves must not get a message at its next owner that follows one which its
+// previous owner has refused. So the previous owner tells all nodes its failed sequences when it
+// offers the session, and fails no further sequence for that session.
 
 // learnFailedSequences returns when this node knows the sequences that had failed at the previous
 // owner of a restored session before its eviction. The messages that were in flight to that owner
 // tell of them.
 func (n *clusterNode) learnFailedSequences(ctx context.Context, s *engine.Session) error {
-	if s.FailoverIndex() == 0 || n.SharedWriter() == nil {
+	if s.Place().FailoverIndex() == 0 || n.SharedWriter() == nil {
 		return nil
 	}
 	return n.Forwarder.FlushPeers(ctx) // the failover has waited for this node's own messages
@@ -30,30 +29,22 @@ func (n *clusterNode) learnFailedSequences(ctx context.Context, s *engine.Sessio
 
 // announceFailedSequences returns when all nodes know the sequences that have failed here.
 func (n *clusterNode) announceFailedSequences(ctx context.Context) error {
-	return n.FailedSequences().Tell(ctx, func(ids []sequence.ID) (err error) {
+	return n.FailedSequences().Tell(ctx, func(ids []core.SequenceID) error {
 		req := membership.NewRequest(membership.CallFailedSequences)
 		for _, id := range ids {
 			req = codec.AppendUint(codec.AppendUint(req, id.Origin), id.Number)
 		}
-		nodes := n.OtherMembers()
-		done := make(chan error, len(nodes))
-		for _, node := range nodes {
-			go func() {
-				_, err := n.CallWhile(ctx, node, req, func() bool { return n.IsMember(node) })
-				done <- err
-			}()
-		}
-		for range nodes {
-			err = errors.Join(err, <-done)
-		}
-		return err
+		return onEach(n.OtherMembers(), func(node string) error {
+			_, err := n.CallWhile(ctx, node, req, func() bool { return n.IsMember(node) })
+			return err
+		})
 	})
 }
 
 // serveFailedSequences answers CallFailedSequences.
 func (n *clusterNode) serveFailedSequences(r *codec.Reader) ([]byte, error) {
 	for r.More() {
-		n.FailedSequences().Add(sequence.ID{Origin: r.Uint(), Number: r.Uint()})
+		n.FailedSequences().Add(core.SequenceID{Origin: r.Uint(), Number: r.Uint()})
 	}
 	return record.New(), r.Err()
 }

@@ -42,7 +42,7 @@ type sharedPlacement struct {
 func (p sharedPlacement) transfer(ctx context.Context, s *engine.Session, index uint64,
 	stores bool,
 ) ([]byte, error) {
-	b, err := s.Transfer(ctx, index, 0)
+	b, err := s.Place().Transfer(ctx, index, 0)
 	if err != nil {
 		return nil, err
 	}
@@ -50,7 +50,7 @@ func (p sharedPlacement) transfer(ctx context.Context, s *engine.Session, index 
 	// the store. If only this node cannot write there, the new owner writes all of the session at
 	// once.
 	if err := p.n.b.FlushSession(ctx, s.ClientID()); err != nil {
-		if !stores || !p.n.storeRefuses(s.ClientID()) || s.HasUnrecorded() {
+		if !stores || !p.n.storeRefuses(s.ClientID()) || s.Place().HasUnrecorded() {
 			p.n.Log().Warn("a session cannot move to another node, because the store "+
 				"does not answer", "client_id", s.ClientID(), "error", err)
 			return membership.NewAnswer(engine.AnswerStoreUnavailable), nil
@@ -67,7 +67,7 @@ func (p sharedPlacement) transfer(ctx context.Context, s *engine.Session, index 
 // may still be in flight to the previous owner, which would drop them after the move. If this node
 // then failed before its commit, nobody would have them.
 func (p sharedPlacement) arrive(ctx context.Context, s *engine.Session, owner string) error {
-	if !s.BeginMove() {
+	if !s.Place().BeginMove() {
 		return nil
 	}
 	req := membership.NewRequest(membership.CallStoreRouted)
@@ -98,10 +98,10 @@ func (n *clusterNode) serveStoreRouted(ctx context.Context, r *codec.Reader) ([]
 func (p sharedPlacement) commitMove(ctx context.Context, s *engine.Session, m fsm.Move) error {
 	if s != nil {
 		if !s.Lives() {
-			s.EndMove(packets.ServerUnavailable)
+			s.Place().EndMove(packets.ServerUnavailable)
 			return engine.ErrSuperseded
 		}
-		m.From = s.LastTransferred() // no Tail, because the entries are in the store
+		m.From = s.Place().LastTransferred() // no Tail, because the entries are in the store
 	}
 	done := make(chan error, 1)
 	p.n.Replicator().ProposeAsync(m.Command(), func(result any, err error) {
@@ -124,7 +124,7 @@ func (p sharedPlacement) onMoveResult(s *engine.Session, id string, epoch uint64
 	case moved && s == nil:
 		return nil
 	case moved:
-		s.MoveIn(o, epoch)
+		s.Place().MoveIn(o, epoch)
 		return nil
 	}
 	if s != nil {
@@ -132,7 +132,7 @@ func (p sharedPlacement) onMoveResult(s *engine.Session, id string, epoch uint64
 		if err != nil {
 			code = packets.ServerUnavailable // the session may have moved here, or still do so
 		}
-		s.EndMove(code)
+		s.Place().EndMove(code)
 		s.Abandon()
 	}
 	if err == nil {
@@ -192,7 +192,7 @@ func (n *clusterNode) checkStale(spaces []kv.StaleSpace, done func(packets.Reaso
 
 // flushAfterEviction commits the writes that are left from before an eviction. The store refuses
 // them, which fails all who wait for the same commit, so no new client may be among those. A store
-// that is away delays the node by a second.
+// that is unavailable delays the node by a second.
 func (n *clusterNode) flushAfterEviction() {
 	if n.SharedWriter() == nil || n.Term() == 0 {
 		return

@@ -8,8 +8,8 @@ import (
 	"sync"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
-	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/state/fsm"
+	"github.com/shoalmq/shoal/internal/state/naming"
 	"github.com/shoalmq/shoal/internal/store/kv"
 	"github.com/shoalmq/shoal/internal/store/sessionkv"
 )
@@ -29,7 +29,7 @@ const (
 
 var (
 	errNotRestorer    = errors.New("shoal: that node does not restore the data of the store")
-	errRestoredBeside = errors.New("shoal: another node has begun to restore a session")
+	errRestoredBeside = errors.New("shoal: another node has started to restore a session")
 )
 
 // spreadSessions has the sessions of the store restored, and returns how many exist.
@@ -86,7 +86,7 @@ func (s *spread) divide(ids, others []string) (parts map[string][]string) {
 		node := n.Name()
 		if o := n.State().Placement(id); o != nil && n.IsMember(o.Owner) {
 			node = o.Owner
-		} else if !s.withWill[id] && !migrates && !engine.IsOwnSession(id) {
+		} else if !s.withWill[id] && !migrates && !naming.IsReserved(id) {
 			node = slices.MinFunc(nodes, byLoad)
 		}
 		parts[node] = append(parts[node], id)

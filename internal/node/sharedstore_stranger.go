@@ -16,9 +16,9 @@ import (
 // This file has what a node does when the store belongs to another cluster. Package lease has the
 // rule, which says whether the node's own cluster ends or takes the store back.
 //
-// To take it back, the cluster begins a later generation by an entry in its replicated log. From
+// To take it back, the cluster starts a later generation by an entry in its replicated log. From
 // that entry on, each node raises the Fences of its commits (lease.Gate), and writes its data again
-// as after a loss (package mirror). Clients stay connected.
+// as after a loss (persist.Mirror). Clients stay connected.
 
 const (
 	// objectionRequest has a lease.Holder. The answer says whether that lacks a write of the node.

@@ -14,7 +14,6 @@ import (
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
-	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/node/replication"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/state/fsm"
@@ -90,22 +89,22 @@ func TestQoS2WaitsForTheCluster(t *testing.T) {
 		return j.Writer.Internals().Units()[len(j.Writer.Internals().Units())-1].Internals().DedupRecord
 	}
 	e := core.Entry{Seq: 1, QoS: 1, Msg: new(core.Message)}
-	(*engine.SessionLog)(s).Enqueued(&e)
+	s.Queue().Log().Enqueued(&e)
 	require.Empty(t, last())
 	e.QoS = 2
-	(*engine.SessionLog)(s).Enqueued(&e)
-	require.Equal(t, s.DedupRecordFor(&e), last())
+	s.Queue().Log().Enqueued(&e)
+	require.Equal(t, s.Place().DedupRecordFor(&e), last())
 	require.NotEmpty(t, last())
-	(*engine.SessionLog)(s).Sent(&e)
+	s.Queue().Log().Sent(&e)
 	require.Empty(t, last())
-	(*engine.SessionLog)(s).PubRecReceived(&e)
+	s.Queue().Log().PubRecReceived(&e)
 	require.Equal(t, fsm.RecordOwner(), last())
-	require.Nil(t, a.apply("self", last(), s.DedupRecordFor(entryFrom("pub", 3, 10))))
+	require.Nil(t, a.apply("self", last(), s.Place().DedupRecordFor(entryFrom("pub", 3, 10))))
 	require.Equal(t, uint64(3), a.Facts().Sessions()["x"].Recorded)
 }
 
 // When a session moves, the command for the move contains the number of the last message that the
-// old owner has transferred, also if the messages themselves are in a shared store.
+// old owner has transferred, even if the messages themselves are in a shared store.
 func TestMoveTellsHowFarTheSessionHadCome(t *testing.T) {
 	n := newTestNode(t, "x")
 	var proposed [][]byte
@@ -120,7 +119,7 @@ func TestMoveTellsHowFarTheSessionHadCome(t *testing.T) {
 	}
 	whole := transferOf(t, old, 1, 0)
 	s := n.newSession("m")
-	enterPhase(s, phase.Fetching)
+	enterPhase(s, engine.PhaseFetching)
 	s.Internals().PhaseData().Collected = []engine.Collected{{Entry: core.Entry{Msg: &core.Message{
 		ID:        engine.MsgID{Origin: 1, Number: 9},
 		TopicName: "t", QoS: 1,
@@ -237,21 +236,21 @@ func TestOnlyTheFailureOfTheTakerIsAnError(t *testing.T) {
 // The store loses its data while a session is moving to another node, being restored, or
 // redelivering its messages after its end. If the session stays, the store must have all of it.
 func TestSessionThatIsMovingIsWrittenAgain(t *testing.T) {
-	for _, p := range []phase.Phase{phase.Owned, phase.Transferring, phase.Restoring, phase.Ended} {
+	for _, p := range []engine.Phase{engine.PhaseOwned, engine.PhaseTransferring, engine.PhaseRestoring, engine.PhaseEnded} {
 		t.Run(p.String(), func(t *testing.T) {
 			n := mirrorNode(t, new(emptyStore))
 			j := n.SharedWriter().Lane("")
 			s := n.newSession("x")
 			*s.Internals().Phase = p
-			*s.Internals().Durable = p != phase.Restoring
+			*s.Internals().Durable = p != engine.PhaseRestoring
 			*s.Internals().Expiry = 60
 			*s.Internals().DisconnectedAt = n.b.Nano()
 			s.Queue().Resume(core.Entry{Seq: 1, QoS: 1, Msg: &core.Message{TopicName: "t"}})
 			n.register(s)
 			_, err := n.RewriteSessions(t.Context(), "")
 			require.NoError(t, err)
-			if p == phase.Restoring {
-				s.FinishRestore()
+			if p == engine.PhaseRestoring {
+				s.Place().FinishRestore()
 				stopExpiry(s)
 			}
 			var keys []string
@@ -302,7 +301,7 @@ func TestMemoryIsBoundedWhileDataIsWrittenAgain(t *testing.T) {
 }
 
 // The first node of a cluster decides where sessions are stored: in the replicated log or in a
-// shared store. Nodes with the other setting are refused, also after the state was restored from a
+// shared store. Nodes with the other setting are refused, even after the state was restored from a
 // snapshot.
 func TestSessionsAreStoredWhereTheFirstNodeStoresThem(t *testing.T) {
 	node := func(where string) membership.Node {

@@ -10,7 +10,6 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/state/fsm"
-	"github.com/shoalmq/shoal/internal/state/sequence"
 	core "github.com/shoalmq/shoal/internal/state/session"
 )
 
@@ -32,7 +31,7 @@ func restoreUnread(n *testNode, replicated *fsm.Session) (read func(*fsm.Session
 	n.reader.workers = loaders // so that none is started
 	n.reader.isWatched = true
 	n.Adopt(in, n.BeginAdoption())
-	u := n.b.Sessions().Wake("m").Unread()
+	u := n.b.Sessions().Wake("m").Place().Unread()
 	return func(stored *fsm.Session) *engine.Session {
 		applyLoaded(in, stored)
 		u.Fill(in)
@@ -65,7 +64,7 @@ func TestUnreadSessionRecognisesARepetition(t *testing.T) {
 			}
 			n.State().Delivered.End("p", dedup.Key{PacketID: 7}, tc.endedAt)
 			batch := n.b.NewBatch()
-			batch.BeginWaiting(message(9, tc.again), sequence.ID{}, false)
+			batch.BeginWaiting(message(9, tc.again), core.SequenceID{}, false)
 			n.b.RouteToSessions(batch)
 			batch.Release()
 			stored := storedWith("t")
@@ -92,11 +91,11 @@ func TestUnreadSessionRemembersMessagesOnlyIfACopyCanCome(t *testing.T) {
 		n.reader.isWatched = true
 		n.Adopt(in, n.BeginAdoption())
 		s := n.b.Sessions().Wake("m")
-		u := s.Unread()
+		u := s.Place().Unread()
 
 		batch := n.b.NewBatch()
 		m := &core.Message{ID: engine.MsgID{Origin: 9, Number: 1}, TopicName: "t", QoS: 1}
-		batch.BeginWaiting(m, sequence.ID{}, false)
+		batch.BeginWaiting(m, core.SequenceID{}, false)
 		n.b.RouteToSessions(batch)
 		batch.Release()
 		in.NothingRerouted = nothingRerouted

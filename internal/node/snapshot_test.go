@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/shoalmq/shoal/internal/broker/admission"
+	"github.com/shoalmq/shoal/internal/broker/bans"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/node/forward"
 	"github.com/shoalmq/shoal/internal/state/dedup"
@@ -62,7 +62,7 @@ func TestMessagesFromBeforeASnapshotAreOver(t *testing.T) {
 	require.True(t, restoredFrom(t, newBareNode(t).n).Forwarder.Internals().IsFromEarlierTerm(forward.OutgoingBatchFixture{RoutedIndex: 5}.Build()))
 }
 
-// The client of a delayed will has begun a new session, and this node learns that only from a
+// The client of a delayed will has started a new session, and this node learns that only from a
 // snapshot. It publishes the will at once [MQTT-3.1.2-8].
 func TestWillBecomesDueInASnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -100,7 +100,7 @@ func (d *readHook) Read(b []byte) (int, error) {
 
 // Guarantees 1 and 2: while a serving node restores its state from a snapshot, it does not know the
 // subscribers of the other nodes. It must not acknowledge a message that arrives in the meantime,
-// nor one that it began to route before.
+// nor one that it started to route before.
 func TestNothingIsAcceptedWhileASnapshotIsRestored(t *testing.T) {
 	a := newBareNode(t)
 	n := a.n
@@ -129,7 +129,7 @@ func TestNothingIsAcceptedWhileASnapshotIsRestored(t *testing.T) {
 	require.True(t, a.HasRoute("other", "t"))
 }
 
-// A node that restores a snapshot also has the retained messages whose topics begin with '$', which
+// A node that restores a snapshot also has the retained messages whose topics start with '$', which
 // the filter "#" does not match.
 func TestSnapshotHasRetainedMessagesOfHiddenTopics(t *testing.T) {
 	source, n := newBareNode(t).n, newBareNode(t).n
@@ -154,22 +154,22 @@ func TestBansInSnapshots(t *testing.T) {
 	a := newBareNode(t)
 	sm := a.n.machine()
 	now := time.Unix(1000, 0)
-	for i, ban := range []admission.Ban{
+	for i, ban := range []bans.Ban{
 		{ClientID: "c"},
 		{Principal: "p", Until: time.Unix(2000, 5)},
 		{Address: netip.MustParsePrefix("10.0.0.0/8"), Reason: "r"},
 		{ClientID: "d"},
 	} {
-		require.Equal(t, false, sm.Apply(uint64(i), "a", admission.BanCommand(ban, false, now)))
+		require.Equal(t, false, sm.Apply(uint64(i), "a", bans.Command(ban, false, now)))
 	}
-	require.Equal(t, true, sm.Apply(5, "b", admission.BanCommand(admission.Ban{ClientID: "d"}, true, now)))
-	require.Equal(t, false, sm.Apply(6, "b", admission.BanCommand(admission.Ban{ClientID: "d"}, true, now)))
+	require.Equal(t, true, sm.Apply(5, "b", bans.Command(bans.Ban{ClientID: "d"}, true, now)))
+	require.Equal(t, false, sm.Apply(6, "b", bans.Command(bans.Ban{ClientID: "d"}, true, now)))
 	write, err := sm.Snapshot()
 	require.NoError(t, err)
 	var buf bytes.Buffer
 	require.NoError(t, write(&buf))
 	again := newBareNode(t)
-	again.n.b.BanList().Put(admission.Ban{ClientID: "stale"})
+	again.n.b.BanList().Put(bans.Ban{ClientID: "stale"})
 	require.NoError(t, again.n.machine().Restore(&buf))
 	require.ElementsMatch(t, a.n.b.BanList().Snapshot(), again.n.b.BanList().Snapshot())
 	require.Len(t, again.n.b.BanList().Snapshot(), 3)
@@ -231,7 +231,7 @@ func TestSnapshotForARunningNode(t *testing.T) {
 					s := n.b.Sessions().Wake("mine")
 					require.Equal(t, 1, s.Queue().Len())
 					require.True(t, s.Durable())
-					require.Equal(t, uint64(9), s.FailoverIndex())
+					require.Equal(t, uint64(9), s.Place().FailoverIndex())
 					require.Equal(t, uint64(9), n.failovers.done.Load())
 					stopExpiry(s)
 				}

@@ -6,24 +6,24 @@ import (
 	"io"
 
 	"github.com/shoalmq/shoal/internal/base/ack"
-	"github.com/shoalmq/shoal/internal/broker/backlog"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
-	"github.com/shoalmq/shoal/internal/store/spool"
+	"github.com/shoalmq/shoal/internal/store/sessionkv"
 )
 
 // If the sessions are in the replicated log and the node has a disk, their backlogs are on that
-// disk (package spool). A session of the engine then keeps only a window of its queue, and reads
-// the rest from the replicated state, as any other node could.
+// disk (package sessionkv). A session of the engine then keeps only a window of its queue, and
+// reads the rest from the replicated state, as any other node could.
 
-// Spooler is the part of the state machine for a Replicator that offers room on its disk.
-// raftlog.Spooler has the documentation.
+// Spooler is the part of the state machine for a Replicator that offers space on its
+// disk. raftlog.Spooler has the documentation.
 type Spooler interface {
 	UseSpool(store kv.Storage, damaged func(error)) error
 	ExpandSnapshot(snapshot *bufio.Reader) (growth int64, write func(io.Writer) error)
-	UseRoomFile(backlog.RoomFile)
+	UseRoomFile(limits.CapacityFile)
 	SnapshotStored()
 	WantsSnapshot() bool
 	SpooledBytes() int64
@@ -32,7 +32,7 @@ type Spooler interface {
 var _ Spooler = (*stateMachine)(nil)
 
 // UseRoomFile implements Spooler.
-func (sm *stateMachine) UseRoomFile(f backlog.RoomFile) { sm.b.UseRoomFile(f) }
+func (sm *stateMachine) UseRoomFile(f limits.CapacityFile) { sm.b.UseRoomFile(f) }
 
 // UseSpool implements Spooler.
 func (sm *stateMachine) UseSpool(store kv.Storage, damaged func(error)) (err error) {
@@ -40,7 +40,7 @@ func (sm *stateMachine) UseSpool(store kv.Storage, damaged func(error)) (err err
 		return nil
 	}
 	sm.disks.own, _ = store.(kv.RoomTeller)
-	sm.spool, err = spool.NewWriter(sm.Context(), spool.Config{
+	sm.spool, err = sessionkv.NewSpool(sm.Context(), sessionkv.SpoolConfig{
 		State: sm.State(), Store: store, RoundBytes: sm.b.SpoolRoundBytes(), Now: sm.b.Nano,
 		Serving: sm.Replicator().Serving,
 		Damaged: damaged, Logger: sm.Log(),
@@ -82,7 +82,7 @@ func (p logPages) AfterCommit(_ string, a *ack.Pending) {
 	p.n.logStore.Enqueue(a, ack.DurabilityQuorum)
 }
 
-func (p logPages) ReadPage(_ context.Context, page spool.Page,
+func (p logPages) ReadPage(_ context.Context, page sessionkv.Page,
 ) (entries []core.Entry, through uint64, err error) {
 	through = page.Through
 	size := 0

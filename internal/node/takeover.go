@@ -123,7 +123,7 @@ func (n *clusterNode) AwaitReplaced(ctx context.Context, s *engine.Session, epoc
 		return nil
 	}
 	if expiry > 0 {
-		s.WriteIfNew(epoch, expiry)
+		s.Place().WriteIfNew(epoch, expiry)
 	} else if n.State().Stored(n.Name(), s.ClientID()) == nil {
 		return nil
 	}
@@ -183,7 +183,7 @@ func (n *clusterNode) ownedSession(ctx context.Context, id string) (*engine.Sess
 		return nil, err
 	}
 	s := n.RestoreSession(in)
-	s.FinishRestore()
+	s.Place().FinishRestore()
 	return s, nil
 }
 
@@ -231,6 +231,6 @@ func (n *clusterNode) awaitRestored(ctx context.Context, id string) error {
 	if s == nil {
 		return nil
 	}
-	s.Visit(func() { n.Hurry(s.Unread()) })
-	return s.AwaitRead(ctx)
+	s.Visit(func() { n.Hurry(s.Place().Unread()) })
+	return s.Place().AwaitRead(ctx)
 }

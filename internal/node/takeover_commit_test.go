@@ -8,7 +8,6 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/engine"
-	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -40,7 +39,7 @@ func TestSessionStaysWhereItsMoveMayBeCommittedYet(t *testing.T) {
 			s := n.subscriber("m", "t")
 			n.register(s)
 			setExpiry(s, 60)
-			setPhase(s, phase.Committing)
+			setPhase(s, engine.PhaseCommitting)
 			ctx, cancel := context.WithCancel(t.Context())
 			cancel()
 			m := fsm.Move{
@@ -80,7 +79,7 @@ func TestMemberGetsNothingBeforeItsMoveIsDecided(t *testing.T) {
 	s := n.subscriber("m", testGroup)
 	n.register(s)
 	setExpiry(s, 60)
-	setPhase(s, phase.Committing)
+	setPhase(s, engine.PhaseCommitting)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	m := fsm.Move{Claimed: fsm.Claimed{Epoch: 9, Owner: "x"}, ClientID: "m", What: fsm.Whole}
@@ -110,7 +109,7 @@ func TestOutcomeOfAnEarlierMoveLeavesALaterSessionAlone(t *testing.T) {
 	n.State().Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "x", Epoch: 10}
 	earlier, later := n.subscriber("m", "t"), n.subscriber("m", "t")
 	n.register(later)
-	setPhase(later, phase.Fetching)
+	setPhase(later, engine.PhaseFetching)
 	held := &core.Origin{PacketID: 7, At: 10}
 	h := dedup.Recipient{Kind: dedup.Session, Name: "m"}
 	require.True(t, n.State().Delivered.Take("pub", held, h, false))
@@ -120,9 +119,9 @@ func TestOutcomeOfAnEarlierMoveLeavesALaterSessionAlone(t *testing.T) {
 	}
 	owners := logPlacement{n.clusterNode}
 	require.ErrorIs(t, owners.onMoveResult(earlier, m, false, nil), engine.ErrSuperseded)
-	setPhase(earlier, phase.Moved)
+	setPhase(earlier, engine.PhaseMoved)
 	require.ErrorIs(t, n.placement.commitMove(t.Context(), earlier, m), engine.ErrSuperseded)
-	require.Equal(t, phase.Fetching, later.Phase())
+	require.Equal(t, engine.PhaseFetching, later.Phase())
 	require.True(t, n.State().Delivered.Has("pub", held, h))
 }
 
@@ -136,7 +135,7 @@ func TestSuccessorDoesNotSendWhatWasReplacedOnTheWay(t *testing.T) {
 	a.Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "x", Epoch: 9}
 	s := a.n.newSession("m")
 	*s.Internals().Expiry = 60
-	*s.Internals().Phase = phase.Committing
+	*s.Internals().Phase = engine.PhaseCommitting
 	*s.Internals().LastTransferred = 2
 	limits := s.Internals().Limits.Core
 	limits.QueuedMessages = 2
@@ -175,7 +174,7 @@ func TestMovedSessionsShareTheirMessages(t *testing.T) {
 		left.Queue().Resume(e)
 		r := transferOf(t, left, 0, 1)
 		s := to.n.newSession(id)
-		enterPhase(s, phase.Fetching)
+		enterPhase(s, engine.PhaseFetching)
 		require.NoError(t, to.n.FinishFetch(s, r))
 		s.Queue().Entries(func(e *core.Entry) { shared = append(shared, e.Msg) })
 	}
@@ -195,7 +194,7 @@ func TestChangesBehindAFailedMoveAreCancelled(t *testing.T) {
 	a.StoreForTest("m")
 	s := a.n.newSession("m")
 	*s.Internals().Expiry = 60
-	*s.Internals().Phase = phase.Committing
+	*s.Internals().Phase = engine.PhaseCommitting
 	*s.Internals().Epoch = 9
 	s.Internals().SetDurable(true)
 	s.Queue().Push(core.Entry{Msg: &core.Message{TopicName: "t", QoS: 1}, QoS: 1})
@@ -213,13 +212,13 @@ func TestWhatArrivedDuringAMoveIsStoredBeforeItIsSent(t *testing.T) {
 	m := n.newSession("m")
 	setExpiry(m, 60)
 	beginMove(m)
-	enterPhase(m, phase.Committing)
+	enterPhase(m, engine.PhaseCommitting)
 	msg := &core.Message{TopicName: "t", QoS: 2}
 	m.Queue().Resume(core.Entry{Msg: msg, QoS: 2})
 	m.Queue().Hold(true, m.Queue().Last())
 	m.Queue().Push(core.Entry{Msg: msg, QoS: 2})
 	owner := &fsm.Placement{Node: "self", Owner: "self", Epoch: 4, MovedEpoch: 4}
-	m.MoveIn(owner, 4)
+	m.Place().MoveIn(owner, 4)
 	n.connect(m)
 	lockSession(m)
 	defer unlockSession(m)

@@ -5,9 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/state/fsm"
@@ -57,9 +57,9 @@ func (n *clusterNode) fetchOnce(ctx context.Context, id string, c fsm.Claimed,
 	if err != nil {
 		return nil, err
 	}
-	// Messages for the same filters may be in flight to this node already, because it has
-	// other subscribers, or had this client's session until recently. The old connection may have
-	// delivered them before it was fenced. So they must arrive before this session begins to
+	// Messages for the same filters may be in flight to this node already, because it has other
+	// subscribers, or had this client's session until recently. The old connection may have
+	// delivered them before it was fenced. So they must arrive before this session starts to
 	// collect.
 	if err := n.Forwarder.FlushPeers(ctx); err != nil {
 		return nil, err
@@ -120,7 +120,7 @@ func (n *clusterNode) complete(ctx context.Context, s *engine.Session, owner str
 	if err := n.Forwarder.FlushPeers(ctx); err != nil {
 		return err
 	}
-	if index > began && s.MayHaveCollected() {
+	if index > began && s.Place().MayHaveCollected() {
 		return engine.ErrRetryMove // the owner has everything that was collected here
 	}
 	if err := n.FinishFetch(s, whole); err != nil {
@@ -140,11 +140,9 @@ func (n *clusterNode) callOwner(ctx context.Context, id, owner string, req []byt
 		if !n.State().IsOwner(owner, id) {
 			return nil, nil
 		}
-		select {
-		case <-ctx.Done():
+		if !syncx.Sleep(ctx, membership.CallRetryInterval) {
 			return nil, fmt.Errorf("bring session from node %s: %w", owner,
 				errors.Join(ctx.Err(), err))
-		case <-time.After(membership.CallRetryInterval):
 		}
 	}
 }

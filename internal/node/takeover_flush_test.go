@@ -79,12 +79,10 @@ func TestSessionWaitsForWhatIsOnItsWay(t *testing.T) {
 				if c.then != nil {
 					c.then(n)
 				}
-				time.Sleep(time.Second)
-				synctest.Wait()
+				synctest.Sleep(time.Second)
 				require.False(t, flushed)
 				arrive(c.last)
-				time.Sleep(time.Second)
-				synctest.Wait()
+				synctest.Sleep(time.Second)
 				require.True(t, flushed)
 				require.Empty(t, named)
 				n.cancel()

@@ -62,13 +62,13 @@ func (n *clusterNode) offer(ctx context.Context, id string, epoch uint64,
 	return n.offerInOrder(ctx, s)
 }
 
-// offerInOrder returns the answer to CallOffer when the next owner can begin to collect messages
+// offerInOrder returns the answer to CallOffer when the next owner can start to collect messages
 // without changing their order [MQTT-4.6.0-5].
 func (n *clusterNode) offerInOrder(ctx context.Context, s *engine.Session) ([]byte, error) {
 	if err := n.learnFailedSequences(ctx, s); err != nil {
 		return nil, err
 	}
-	b, err := s.EncodeOffer()
+	b, err := s.Place().EncodeOffer()
 	if err != nil {
 		return nil, err
 	}
@@ -131,7 +131,7 @@ func (n *clusterNode) transfer(ctx context.Context, id string, epoch uint64,
 	if err := s.AwaitQuiescent(ctx); err != nil {
 		return nil, err
 	}
-	if err := s.BeginTransfer(); err != nil {
+	if err := s.Place().BeginTransfer(); err != nil {
 		return nil, err
 	}
 	if err := n.Forwarder.FlushPeers(ctx); err != nil {

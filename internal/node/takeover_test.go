@@ -11,8 +11,6 @@ import (
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
-	"github.com/shoalmq/shoal/internal/broker/phase"
-	"github.com/shoalmq/shoal/internal/broker/takeover"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/record"
@@ -32,7 +30,7 @@ func newSessionMove(t *testing.T) *sessionMove {
 	t.Helper()
 	m := &sessionMove{owner: newTestNode(t, "x"), here: newTestNode(t, "x")}
 	m.old, m.s = m.owner.subscriber("m", "t"), m.here.subscriber("m", "t")
-	setPhase(m.s, phase.Fetching)
+	setPhase(m.s, engine.PhaseFetching)
 	return m
 }
 
@@ -59,7 +57,7 @@ func (m *sessionMove) install() {
 	require.NoError(m.here.t, m.here.FinishFetch(m.s, whole))
 }
 
-// repeat lets the new owner receive a transmission with DUP that began at a moment.
+// repeat lets the new owner receive a transmission with DUP that started at a moment.
 func (m *sessionMove) repeat(at uint64) {
 	r := engine.RoutedFixture{
 		Packet: &packets.Publish{TopicName: "t", QoS: 2}, Publisher: "p",
@@ -106,7 +104,7 @@ func TestArrivingSessionHasOnlyWhatWasTransferred(t *testing.T) {
 	}
 }
 
-// Guarantee 8: the previous owner drops a message at a limit, and has room for a later one. The
+// Guarantee 8: the previous owner drops a message at a limit, and has space for a later one. The
 // next owner has collected both, and must not queue the dropped one behind the later one.
 func TestMessageThatWasDroppedDuringAMoveStaysDropped(t *testing.T) {
 	m := newSessionMove(t)
@@ -128,7 +126,7 @@ func TestMessageThatWasDroppedDuringAMoveStaysDropped(t *testing.T) {
 	for _, size := range []int{3000, 3000, 1} {
 		publish(size, m.owner, m.here)
 	}
-	for range takeover.MaxDuplicates { // a flood of drops does not make the move begin again
+	for range engine.MaxDuplicates { // a flood of drops does not make the move begin again
 		publish(3000, m.owner)
 	}
 	m.transfer()
@@ -178,7 +176,7 @@ func fetchFromX(n *testNode, asked func(kind byte, old *engine.Session)) (s *eng
 			if first {
 				first = false
 				n.b.Sessions().Wake("m").Internals().Collect(core.Entry{QoS: 2, Msg: &core.Message{
-					ID: engine.MsgID{Origin: 1, Number: takeover.MaxDuplicates}, TopicName: "t", QoS: 2,
+					ID: engine.MsgID{Origin: 1, Number: engine.MaxDuplicates}, TopicName: "t", QoS: 2,
 				}}, "", nil)
 			}
 			return old.Internals().EncodeTransfer(n.AppliedIndex(), 0)
@@ -191,8 +189,8 @@ func fetchFromX(n *testNode, asked func(kind byte, old *engine.Session)) (s *eng
 	return s, kinds
 }
 
-// Guarantee 4: if the owner cannot tell which repetitions it has dropped since the move began, the
-// next owner drops what it has collected, and begins again [MQTT-4.3.3-10].
+// Guarantee 4: if the owner cannot tell which repetitions it has dropped since the move started,
+// the next owner drops what it has collected, and starts again [MQTT-4.3.3-10].
 func TestMoveBeginsAgainIfRepetitionsAreUnknown(t *testing.T) {
 	for name, c := range map[string]struct {
 		meanwhile func(n *testNode, old *engine.Session)
@@ -201,7 +199,7 @@ func TestMoveBeginsAgainIfRepetitionsAreUnknown(t *testing.T) {
 		"they are known":     {func(*testNode, *engine.Session) {}, 1},
 		"the owner restarts": {func(n *testNode, _ *engine.Session) { n.failovers.advance(9) }, 0},
 		"there are too many": {func(_ *testNode, old *engine.Session) {
-			for number := range uint64(takeover.MaxDuplicates + 1) {
+			for number := range uint64(engine.MaxDuplicates + 1) {
 				old.Internals().RecordDuplicate(engine.MsgID{Origin: 1, Number: number})
 			}
 		}, 0},
@@ -248,11 +246,11 @@ func TestRepetitionWaitsForTheMove(t *testing.T) {
 	m.repeat(5)
 	m.repeat(6)
 	require.Len(t, m.s.Internals().MoveWaits(), 2)
-	m.s.EndMove(packets.Success)
+	m.s.Place().EndMove(packets.Success)
 }
 
 // Guarantee 8: a batch of a failed node is still being received when the session arrives. Earlier
-// messages of that node may be missing, so the move begins again.
+// messages of that node may be missing, so the move starts again.
 func TestMoveBeginsAgainAfterALateBatchOfAFailedNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newSessionMove(t)
@@ -273,7 +271,7 @@ func TestMoveBeginsAgainAfterALateBatchOfAFailedNode(t *testing.T) {
 }
 
 // Guarantee 2: if the cluster evicts the next owner just before it proposes the move, the messages
-// that wait for the move are refused. Otherwise they would wait for ever.
+// that wait for the move are refused. Otherwise they would wait forever.
 func TestMessagesDoNotWaitForAMoveThatIsNotProposed(t *testing.T) {
 	m := newSessionMove(t)
 	m.transfer()
@@ -281,7 +279,7 @@ func TestMessagesDoNotWaitForAMoveThatIsNotProposed(t *testing.T) {
 	beginMove(m.s)
 	m.repeat(5)
 	a := m.s.Internals().MoveWaits()[0]
-	m.s.Internals().Disown(phase.Evicted)
+	m.s.Internals().Disown(engine.PhaseEvicted)
 	owners := sharedPlacement{n: m.here.clusterNode}
 	require.ErrorIs(t, owners.commitMove(t.Context(), m.s, fsm.Move{}), engine.ErrSuperseded)
 	require.Equal(t, packets.ServerUnavailable, a.Result())
@@ -323,11 +321,11 @@ func TestSessionStaysWhileItRedelivers(t *testing.T) {
 	require.Len(t, reserved, 1)
 	_, err := m.Internals().EncodeTransfer(0, 1)
 	require.ErrorIs(t, err, engine.ErrSessionBusy)
-	require.Equal(t, phase.Owned, m.Phase())
+	require.Equal(t, engine.PhaseOwned, m.Phase())
 	m.Internals().FinishRedelivery(&reserved[0], true, packets.Success, n.b.Internals().WatchEviction())
 	_, err = m.Internals().EncodeTransfer(0, 1)
 	require.NoError(t, err)
-	require.Equal(t, phase.Transferring, m.Phase())
+	require.Equal(t, engine.PhaseTransferring, m.Phase())
 }
 
 // Guarantee 4: with WithDeliveryPerSubscription, a session is not transferred between two copies of
@@ -342,14 +340,14 @@ func TestSessionStaysBetweenTwoCopiesOfAMessage(t *testing.T) {
 		m.Queue().Push(e)
 		result := make(chan error, 1)
 		go func() {
-			_, err := m.Transfer(t.Context(), 0, 0)
+			_, err := m.Place().Transfer(t.Context(), 0, 0)
 			result <- err
 		}()
 		synctest.Wait()
 		m.Queue().Push(e)
 		n.Routing().Leave(routing)
 		require.ErrorIs(t, <-result, engine.ErrSessionBusy)
-		_, err := m.Transfer(t.Context(), 0, 0)
+		_, err := m.Place().Transfer(t.Context(), 0, 0)
 		require.NoError(t, err)
 	})
 }
@@ -372,7 +370,7 @@ func TestOriginsMoveWithTheirSession(t *testing.T) {
 	require.Equal(t, engine.AnswerSession, r.Byte())
 	require.Zero(t, r.Uint())
 	arriving := to.n.newSession("client")
-	enterPhase(arriving, phase.Fetching)
+	enterPhase(arriving, engine.PhaseFetching)
 	require.NoError(t, to.n.FinishFetch(arriving, r))
 	require.False(t, to.Delivered.Take("p", &core.Origin{PacketID: 7, At: 9, Again: 5}, seen, false))
 	require.False(t, to.Delivered.Has("p", o, dedup.Recipient{
@@ -394,7 +392,7 @@ func TestSessionTravelsUntilItsMoveCannotBeCommitted(t *testing.T) {
 			return s.Internals().IsMoving()
 		}
 		lockSession(s)
-		enterPhase(s, phase.Transferring)
+		enterPhase(s, engine.PhaseTransferring)
 		s.Internals().StartExpiry(time.Second)
 		unlockSession(s)
 		n.machine().ServingChanged(false)

@@ -27,7 +27,7 @@ type willKey struct {
 	epoch    uint64
 }
 
-// willsTogether is the number of clients whose wills a successor begins to publish at a time. More
+// willsTogether is the number of clients whose wills a successor starts to publish at a time. More
 // would only wait in the replicated log, in front of the clients that return.
 const willsTogether = 1024
 
@@ -82,7 +82,7 @@ func (n *clusterNode) publishWillsOf(id string) {
 	}
 }
 
-// BeginWill tells the cluster that this node begins to publish a will, and returns the origin of
+// BeginWill tells the cluster that this node starts to publish a will, and returns the origin of
 // the message. It returns nil if this node must not publish the will now. It clears m.Retain if the
 // will is outdated; see will_late.go.
 //
@@ -115,10 +115,13 @@ func (n *clusterNode) BeginWill(w *engine.Will, m *engine.Message) *core.Origin 
 
 // DeferWill publishes a will when this node serves clients, unless another node does it by
 // then.
-func (n *clusterNode) DeferWill(w *engine.Will) {
+func (n *clusterNode) DeferWill(w *engine.Will) { n.whenServing(w.PublishNow) }
+
+// whenServing calls fn on another goroutine when this node serves clients, unless it stops before.
+func (n *clusterNode) whenServing(fn func()) {
 	n.Spawn(func() {
 		if n.AwaitServing(n.Context()) == nil {
-			w.PublishNow()
+			fn()
 		}
 	})
 }
@@ -185,8 +188,8 @@ func (n *clusterNode) WillMoved(w *engine.Will) bool {
 	return true
 }
 
-// WillDelayed records a will whose delay has begun, so that clientReturned finds it. If the client
-// has come back already, or another node publishes the will, it cancels the will.
+// WillDelayed records a will whose delay has started, so that clientReturned finds it. If the
+// client has come back already, or another node publishes the will, it cancels the will.
 func (n *clusterNode) WillDelayed(w *engine.Will) {
 	n.mu.Lock()
 	n.wills[willKey{w.ClientID(), w.Epoch()}] = w
@@ -197,7 +200,7 @@ func (n *clusterNode) WillDelayed(w *engine.Will) {
 }
 
 // clientReturned ends the delay of a will whose client has connected again. If due is set, the
-// client has begun a new session, and the will is published. It is called on Apply's goroutine.
+// client has started a new session, and the will is published. It is called on Apply's goroutine.
 func (n *clusterNode) clientReturned(id string, epoch uint64, due bool) {
 	k := willKey{id, epoch}
 	n.endPause(k) // later, the will could replace what the client retains from now on
@@ -210,11 +213,7 @@ func (n *clusterNode) clientReturned(id string, epoch uint64, due bool) {
 	switch {
 	case w == nil && due && len(n.State().PendingWills(n.Name(), id)) > 0:
 		// The CONNECT waits for this will, and publishPendingWills may have many others before it.
-		n.Spawn(func() {
-			if n.AwaitServing(n.Context()) == nil {
-				n.publishWillsOf(id)
-			}
-		})
+		n.whenServing(func() { n.publishWillsOf(id) })
 	case w == nil:
 	case due:
 		n.Spawn(w.Publish) // [MQTT-3.1.2-8]
@@ -310,7 +309,7 @@ func (n *clusterNode) awaitDueWills(ctx context.Context, clientID string) {
 
 // proposeClaim proposes a claim. For one with a will, it waits a second longer than ctx. If the
 // claim is applied later still, proposeClaim cancels its will, and ends a session that it has
-// begun. For begins, see fsm.Claim.BeginCommand.
+// started. For begins, see fsm.Claim.BeginCommand.
 func (n *clusterNode) proposeClaim(ctx context.Context, claim *fsm.Claim, begins bool,
 ) (any, error) {
 	hasWill := claim.Will != nil

@@ -28,7 +28,7 @@ type watchedTopic struct {
 	changedAt int64 // the latest time of arrival of its messages with RETAIN, in Unix nanoseconds
 }
 
-// watch begins to watch the topic of a will, unless it does so already.
+// watch starts to watch the topic of a will, unless it does so already.
 func (l *lateWills) watch(k willKey, topic string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -144,8 +144,7 @@ func testWillIsPublishedUntilItIsAccepted(t *testing.T, qos packets.QoS) {
 				batches[0].done(nil)
 			}
 			require.Equal(t, try == 2, n.State().IsWillOver("ill", 4), "it is over when all have it")
-			time.Sleep(engine.MaxWillRetry)
-			synctest.Wait()
+			synctest.Sleep(engine.MaxWillRetry)
 		}
 		require.Empty(t, n.takeBatches())
 		n.cancelAndWait()
@@ -173,8 +172,8 @@ func TestWillOfAReturningClientComesFirst(t *testing.T) {
 }
 
 // Guarantee 5: a node failed while it published a will, and another node publishes the will again.
-// Recipients with QoS 0 may have had the will, and do not get it. If the failed node had not begun,
-// they get it.
+// Recipients with QoS 0 may have had the will, and do not get it. If the failed node had not
+// started, they get it.
 func TestWillWithQoS0ComesOnce(t *testing.T) {
 	for _, begun := range []bool{false, true} {
 		t.Run(fmt.Sprint("begun ", begun), func(t *testing.T) {
@@ -225,8 +224,7 @@ func TestWillThatWaitsForTheStoreComesToAll(t *testing.T) {
 		synctest.Wait()
 		require.Zero(t, outboxOf(zero).Len())
 		setHealth(log, kv.Healthy)
-		time.Sleep(engine.MaxWillRetry)
-		synctest.Wait()
+		synctest.Sleep(engine.MaxWillRetry)
 		require.Equal(t, 1, persistent.Queue().Len())
 		require.Positive(t, outboxOf(zero).Len())
 		n.cancelAndWait()
@@ -251,8 +249,7 @@ func TestWillIsLeftToItsSuccessor(t *testing.T) {
 			}}}
 		})
 		n.takeBatches()[0].done(membership.ErrSentBeforeEviction)
-		time.Sleep(engine.MaxWillRetry)
-		synctest.Wait()
+		synctest.Sleep(engine.MaxWillRetry)
 		require.Empty(t, n.takeBatches())
 		n.cancelAndWait()
 	})
@@ -280,8 +277,7 @@ func TestWillThatIsRestoredTwiceIsPublished(t *testing.T) {
 		require.Len(t, batches, 1)
 		restored("x")
 		batches[0].done(membership.ErrSentBeforeEviction)
-		time.Sleep(engine.MaxWillRetry)
-		synctest.Wait()
+		synctest.Sleep(engine.MaxWillRetry)
 		require.Empty(t, n.takeBatches(), "it is the other node's")
 		require.Empty(t, n.wills)
 		restored("self")
@@ -362,8 +358,7 @@ func TestWillStaysCancelledWhenItsNodeRestarts(t *testing.T) {
 				}}}
 				cancelled := w.Internals().CancelByClient()
 				n.publishPendingWills()
-				time.Sleep(time.Minute)
-				synctest.Wait()
+				synctest.Sleep(time.Minute)
 				require.Empty(t, n.takeBatches(), "the will was published")
 				select {
 				case <-cancelled:
@@ -411,7 +406,7 @@ func TestWillOfALateClaimIsCancelled(t *testing.T) {
 	})
 }
 
-// A claim that begins a session is applied after its CONNECT has timed out. The session is ended,
+// A claim that starts a session is applied after its CONNECT has timed out. The session is ended,
 // so that its ClientID does not stay reserved.
 func TestSessionOfALateClaimIsEnded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

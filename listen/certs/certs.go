@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/base/textfile"
 )
 
@@ -143,12 +144,7 @@ func (c *Certificates) Watch(ctx context.Context, interval time.Duration, log *s
 	tick := time.NewTicker(interval)
 	defer tick.Stop()
 	failed := ""
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
+	for syncx.Await(ctx, tick.C) == nil {
 		state, err := c.state()
 		if err == nil && state == c.read.Load() {
 			failed = ""

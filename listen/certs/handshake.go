@@ -36,12 +36,12 @@ func checkHandshake(c *tls.Config) error {
 
 // LimitRecords returns a copy of config with which the broker's tls and wss listeners put at most
 // size bytes into a TLS record. That is for devices whose buffer is smaller than 16 kB, and which
-// do not say so. The least size is 64, and 0 sets no limit.
+// do not say so. The minimum size is 64, and 0 sets no limit.
 //
 // With or without it, these listeners keep to a limit that a client asks for with the extension
 // max_fragment_length or record_size_limit. The size 16384 turns that off. The listeners do not
-// confirm the extension to the client. A TLS listener or an HTTP server that the program has made
-// itself does not limit records.
+// confirm the extension to the client. A TLS listener or an HTTP server that the application has
+// made itself does not limit records.
 //
 // In TLS 1.3, the limit does not apply to the handshake, whose largest record has the certificates.
 func LimitRecords(config *tls.Config, size int) *tls.Config {

@@ -36,5 +36,5 @@ func TestPEMFilesAsPeopleSaveThem(t *testing.T) {
 		require.True(t, clean.Current().ClientCAs.Equal(c.Current().ClientCAs), bundle)
 	}
 	_, err = load("# the first is cut off\n" + a[:100] + "\n" + b)
-	require.ErrorContains(t, err, "ca.pem:2: the PEM block that begins here is damaged")
+	require.ErrorContains(t, err, "ca.pem:2: the PEM block that starts here is damaged")
 }

@@ -14,7 +14,6 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/transport/listen"
-	"github.com/shoalmq/shoal/internal/transport/pending"
 )
 
 // headers is a listener that reads the header of each connection before Accept returns the
@@ -23,7 +22,7 @@ type headers struct {
 	net.Listener
 	conns   chan net.Conn
 	closed  chan struct{}
-	waiting pending.Limit      // the connections whose header has not arrived yet
+	waiting listen.Pending     // the connections whose header has not arrived yet
 	stop    context.CancelFunc // ends the wait for room among these
 	running sync.WaitGroup
 	once    sync.Once

@@ -1,5 +1,5 @@
-// Package proxyproto supports the PROXY protocol (versions 1 and 2), with which a load balancer
-// in front of the broker tells the addresses of the clients.
+// Package proxyproto supports the PROXY protocol (versions 1 and 2), with which a load balancer in
+// front of the broker passes on the addresses of the clients.
 //
 //	l, err := net.Listen("tcp", ":1883")
 //	p, err := proxyproto.New(l, []string{"10.0.0.0/8"})
@@ -21,12 +21,13 @@ import (
 // headerTimeout is the time in which a trusted proxy must send its header.
 const headerTimeout = 5 * time.Second
 
-// New returns a listener that accepts connections from inner. trusted has the addresses or
-// networks of the load balancers, such as "10.0.0.0/8", and must not be empty. Connections from
-// there must begin with a PROXY header, and are closed without one. Other connections are
-// accepted as they are; a header in them is not interpreted.
+// New returns a listener that accepts connections from inner. trusted has the addresses or networks
+// of the load balancers, such as "10.0.0.0/8", and must not be empty. Connections from there must
+// start with a PROXY header, and are closed without one. Other connections are accepted as they
+// are; a header in them is not interpreted.
 //
-// The broker logs a missing or invalid header, unless the program wraps this listener in another.
+// The broker logs a missing or invalid header, unless the application wraps this listener in
+// another.
 //
 // Closing the listener closes inner.
 func New(inner net.Listener, trusted []string) (net.Listener, error) {

@@ -8,11 +8,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/testcache"
 )
 
 // This test also fails when a module with an unknown licence is added to the programs.
 func TestNoticesOfThePrograms(t *testing.T) {
+	longtest.Only(t, "it classifies the licences of a hundred modules")
 	const module = "github.com/shoalmq/shoal"
 	testcache.DependOn(t, "../../go.mod")
 	out := t.TempDir()

@@ -133,7 +133,7 @@ func TestNewerFormatIsRefused(t *testing.T) {
 	require.ErrorContains(t, err, "have format 7, and this program knows 1")
 }
 
-// A Commit that is too large for one transaction of badger is still atomic, also if it deletes many
+// A Commit that is too large for one transaction of badger is still atomic, even if it deletes many
 // Spaces.
 func TestCommitLargerThanATransaction(t *testing.T) {
 	longtest.Only(t, "it writes many megabytes")

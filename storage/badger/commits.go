@@ -43,7 +43,7 @@ func openFormat(dir string) (*os.File, error) {
 		}
 		for _, e := range others {
 			if !strings.HasPrefix(e.Name(), formatFile) && e.Name() != commitsFile {
-				return nil, fmt.Errorf("the directory has no file %s, but others, such as %s: it is no store, or one that is %w; %s",
+				return nil, fmt.Errorf("the directory has no file %s, but others, such as %s: it is not a store, or one that is %w; %s",
 					formatFile, e.Name(), ErrDamaged, advice)
 			}
 		}

@@ -12,16 +12,16 @@
 //
 // # Space
 //
-// When at least 32 MiB are deleted, and as much as remains in its tables or four times that in its
-// logs, the store merges the tables and rewrites the logs that are half empty. Commits and reads
-// wait for the first step, for at most a twentieth of the time. The newest log, with up to 65,536
-// values or 256 MiB, stays until it is full. On Linux, the store advises the kernel not to read
-// ahead in the newest logs, or each small Commit would write up to some megabytes. That needs
-// /proc.
+// The store reclaims space by merging its tables and rewriting the logs that are half empty. It
+// does so when at least 32 MiB have been deleted, and the deleted data amounts to what remains in
+// its tables, or to four times that in its logs. Commits and reads wait for the first step, for at
+// most a twentieth of the time. The newest log, with up to 65,536 values or 256 MiB, stays until it
+// is full. On Linux, the store advises the kernel not to read ahead in the newest logs, or each
+// small Commit would write up to some megabytes. That needs /proc.
 //
 // # Damaged files
 //
-// [Store.Open] verifies the checksums of the first 64 MiB of tables, and the store those of the
+// [Store.Open] verifies the checksums of the first 64 MiB of tables, and the store verifies the
 // rest while it runs. Open also knows how many Commits have returned. If files are damaged,
 // truncated or missing, it returns an error that matches [ErrDamaged]. [WithAcceptLoss] opens the
 // remaining data, if it is readable. After a crash of the whole machine, the number of Commits may
@@ -33,6 +33,6 @@
 // store keeps 256 MiB free, or a quarter of a smaller disk; see [WithReserve]. A little before
 // that, [Store.Room] tells the broker to refuse messages. Only small Commits may use a part of the
 // reserve; others return an error that matches [ErrDiskFull]. While less than 8 GiB are free, the
-// file RESERVE holds up to 128 MiB for the case that another program fills the disk. The process
-// may still end then, but no Commit that has returned is lost.
+// file RESERVE holds up to 128 MiB in case another program fills the disk. The process may still
+// end then, but no Commit that has returned is lost.
 package badger

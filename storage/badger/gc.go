@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/dgraph-io/badger/v4"
+
+	"github.com/shoalmq/shoal/internal/base/syncx"
 )
 
 // garbage counts the bytes of the entries that were deleted since the last reclaim.
@@ -81,7 +83,7 @@ func (s *Store) isShort() bool {
 	return sp.Room() < sp.unit
 }
 
-// mayRewrite reports whether the disk has room to merge tables, or to rewrite a value log.
+// mayRewrite reports whether the disk has space to merge tables, or to rewrite a value log.
 func (s *Store) mayRewrite() bool {
 	sp := s.space.Load()
 	free := sp.Usage()
@@ -108,10 +110,7 @@ func (s *Store) reclaim(ctx context.Context, db *badger.DB) {
 		s.options.logger.Warn("deleted entries not merged", "error", err)
 	}
 	s.collect(ctx, db)
-	select {
-	case <-time.After(pause):
-	case <-ctx.Done():
-	}
+	syncx.Sleep(ctx, pause)
 }
 
 // flush merges the tables in memory and the newest ones on disk into the next level. badger offers

@@ -13,7 +13,7 @@ import (
 // journal: its operations are first written as entries, followed by a marker that the journal is
 // complete. Then they are applied in as many transactions as necessary, and finally the marker and
 // the journal are deleted. When the store is opened, an incomplete journal is deleted, and a
-// complete one is applied from the beginning, which leads to the same state.
+// complete one is applied from the start, which leads to the same state.
 
 func (s *Store) commitInParts(db *badger.DB, ops []shoal.Op) error {
 	w := s.newWriter(db, true)

@@ -32,7 +32,7 @@ const chunk = 64000
 // maxSpaceName is the maximum length of the name of a Space. Longer names are replaced by a hash.
 const maxSpaceName = 255
 
-// spacePrefix returns the prefix of all keys of a Space. No such prefix is the beginning of another
+// spacePrefix returns the prefix of all keys of a Space. No such prefix is the start of another
 // one.
 func spacePrefix(space string) []byte {
 	if len(space) <= maxSpaceName {

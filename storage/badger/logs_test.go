@@ -12,7 +12,7 @@ import (
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 )
 
-// An earlier release was killed with more in its log than a table in memory has room for now. If
+// An earlier release was killed with more in its log than a table in memory has space for now. If
 // that was during its start, the log lacks its unused end.
 func TestLargeLogOfAnEarlierRelease(t *testing.T) {
 	longtest.Only(t, "it writes a large log")

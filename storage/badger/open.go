@@ -209,7 +209,7 @@ func (s *Store) Close() error {
 	s.mu.Unlock()
 	var err error
 	if db != nil && s.hasFailed() == nil {
-		// After a failure, closing the database could block for ever. Its files are closed when the
+		// After a failure, closing the database could block forever. Its files are closed when the
 		// process ends.
 		_ = s.checkSpace(nil) // closing writes a table, for which this releases the ballast
 		err = s.guard(db.Close)

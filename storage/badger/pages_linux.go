@@ -13,7 +13,7 @@ import (
 // badger appends to its logs through memory maps. Linux takes that for sequential reading, and
 // caches the file ahead in pages of up to some megabytes. Each Commit would then write a whole one
 // of them to the disk. So the store advises Linux not to read ahead in the newest logs. badger has
-// no option for that, so the addresses come from /proc. Advice changes no data, also if a map has
+// no option for that, so the addresses come from /proc. Advice changes no data, even if a map has
 // gone meanwhile, and after an error Commits only cost more.
 
 // smallPages gives that advice.

@@ -26,8 +26,8 @@ func writtenBytes(t *testing.T) (bytes int) {
 	return bytes
 }
 
-// Each Commit adds to both kinds of logs. One has grown to some megabytes, and the other has begun
-// with a large Commit.
+// Each Commit adds to both kinds of logs. One has grown to some megabytes, and the other has
+// started with a large Commit.
 func TestSmallCommitsWriteLittle(t *testing.T) {
 	if alone.Rerun(t) {
 		return

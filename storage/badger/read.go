@@ -19,8 +19,8 @@ type batch struct {
 type entry struct{ key, value, end int }
 
 // A batch ends with the entry that reaches one of these limits. The first one of a Scan is small,
-// since the caller may want only one entry. It still has room for several short ones, because each
-// batch begins with a search in all tables.
+// since the caller may want only one entry. It still has space for several short ones, because each
+// batch starts with a search in all tables.
 const (
 	batchEntries                = 1024
 	firstBatchBytes, batchBytes = 512, 1 << 20

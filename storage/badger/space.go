@@ -1,6 +1,7 @@
 package badger
 
 import (
+	"cmp"
 	"context"
 	"math"
 
@@ -10,7 +11,7 @@ import (
 
 const (
 	defaultReserve = 256 << 20
-	// headroom is the space above the reserve at which the broker begins to refuse messages.
+	// headroom is the space above the reserve at which the broker starts to refuse messages.
 	headroom = 64 << 20
 	// ballastBelow is the free space below which the store keeps a ballast, which is large.
 	ballastBelow = 8 << 30
@@ -26,10 +27,7 @@ type space struct {
 }
 
 func newSpace(dir string, o *options) *space {
-	total := diskspace.Of(dir).Total
-	if total == 0 {
-		total = math.MaxInt64
-	}
+	total := cmp.Or(diskspace.Of(dir).Total, math.MaxInt64)
 	sp := &space{
 		keepFree: min(defaultReserve, total/4), unit: min(max(total/32, 1<<20), maxUnit),
 		valueLog: min(max(total/4, 1<<20), valueLogFileSize),

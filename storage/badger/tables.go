@@ -166,7 +166,7 @@ func checkTable(path string, withBlocks bool) (newest uint64, size int64, err er
 	return blocks.MaxVersion(), size, nil
 }
 
-// readSized is sized for the bytes of a file before end. It returns where the part begins.
+// readSized is sized for the bytes of a file before end. It returns where the part starts.
 func readSized(f *os.File, end int64) (part []byte, begin int64, err error) {
 	var length [4]byte
 	if end < 4 {

@@ -103,7 +103,7 @@ func (w *writer) try(change func() error) error {
 	return change()
 }
 
-// put stores an entry whose key begins with prefix.
+// put stores an entry whose key starts with prefix.
 func (w *writer) put(prefix, key, value []byte) error {
 	sealed := seal(key, value)
 	if err := w.try(func() error { return w.txn.Set(key, sealed) }); err != nil {
@@ -176,7 +176,7 @@ func (w *writer) changeLong(prefix, key, rest, value []byte) error {
 	return w.put(prefix, key, encodeList(list))
 }
 
-// removeAll deletes all entries whose keys begin with prefix.
+// removeAll deletes all entries whose keys start with prefix.
 func (w *writer) removeAll(prefix []byte) error {
 	puts := w.puts[string(prefix)]
 	delete(w.puts, string(prefix))
@@ -194,7 +194,7 @@ type listed struct {
 	valueSize int64
 }
 
-// each calls fn for all entries with a prefix that existed when the transaction began.
+// each calls fn for all entries with a prefix that existed when the transaction started.
 func (w *writer) each(prefix []byte, fn func(listed) error) error {
 	for from := prefix; ; {
 		list := w.find(prefix, from)

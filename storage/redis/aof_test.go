@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
 	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 	"github.com/shoalmq/shoal/storage/redis"
@@ -108,6 +109,7 @@ func TestTornWriteIsNeverApplied(t *testing.T) {
 }
 
 func TestSecondCrashDuringTheRewrite(t *testing.T) {
+	longtest.Only(t, "it restarts Redis and Valkey several times")
 	eachServer(t, func(t *testing.T, start startServer) {
 		dir := t.TempDir()
 		server := start(t, "--dir", dir, "--rdb-key-save-delay", "60000000") // microseconds
@@ -128,6 +130,7 @@ func TestSecondCrashDuringTheRewrite(t *testing.T) {
 
 // The status warns for as long as the file may be torn and the broker may not rewrite it.
 func TestStatusWarnsOfATornFile(t *testing.T) {
+	longtest.Only(t, "it restarts Redis and Valkey several times")
 	eachServer(t, func(t *testing.T, start startServer) {
 		dir := t.TempDir()
 		server := start(t, "--dir", dir, "--user", "app", "on", ">pw", "~*", "+@all", "-@dangerous", "+info")

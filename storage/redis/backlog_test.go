@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
 	"github.com/shoalmq/shoal/internal/testkit/timelimit"
@@ -58,9 +59,10 @@ const bodySize = 50_000
 
 func body(i int) string { return fmt.Sprint(i, strings.Repeat(".", bodySize)) }
 
-// The sessions of all nodes share the bodies of their backlogs, also after a restart, and the last
+// The sessions of all nodes share the bodies of their backlogs, even after a restart, and the last
 // one to get a message frees its memory.
 func TestBacklogsShareTheirBodies(t *testing.T) {
+	longtest.Only(t, "it writes large backlogs")
 	t.Parallel()
 	aloneAndInACluster(t, func(t *testing.T, server *testservers.Server, start func() *nodes) {
 		const sessions, messages = 6, 20
@@ -97,6 +99,7 @@ func TestBacklogsShareTheirBodies(t *testing.T) {
 
 // With its default limits, a queue takes only a part of maxmemory.
 func TestForgottenSessionDoesNotFillRedis(t *testing.T) {
+	longtest.Only(t, "it writes until Redis is full")
 	t.Parallel()
 	server := testservers.Redis(t, "--appendfsync", "no", "--maxmemory", "80mb")
 	c := startNodes(t, server, 1, shoal.WithBacklogWindow(2))
@@ -115,6 +118,7 @@ func TestForgottenSessionDoesNotFillRedis(t *testing.T) {
 // When Redis has no memory left, publishers are refused. A subscriber can connect, also to another
 // node, and gets every message that was accepted. Then messages are accepted again.
 func TestFullRedisCanBeDrained(t *testing.T) {
+	longtest.Only(t, "it writes until Redis is full")
 	t.Parallel()
 	aloneAndInACluster(t, func(t *testing.T, server *testservers.Server, start func() *nodes) {
 		c := start()
@@ -140,7 +144,7 @@ func TestFullRedisCanBeDrained(t *testing.T) {
 		sub.Subscribe(2, "t")
 		require.Eventually(t, func() bool {
 			status, err := c.brokers[0].ClusterStatus(t.Context())
-			return err == nil && strings.Contains(strings.Join(status.Problems, ""), "has no room")
+			return err == nil && strings.Contains(strings.Join(status.Problems, ""), "has no space")
 		}, timelimit.Of(30*time.Second), 50*time.Millisecond)
 		for n := range accepted {
 			sub.ExpectPublish("t", body(n))
@@ -181,7 +185,8 @@ func TestQueuesInMemory(t *testing.T) {
 	}
 }
 
-// inverting embeds a Store and changes all values, as a program that encrypts them would.
+// inverting embeds a Store and changes all values, as an application that encrypts them
+// would.
 type inverting struct{ *redis.Store }
 
 func invert(value []byte) []byte {
@@ -259,6 +264,7 @@ func (s measured) CommitPaged(ctx context.Context, ops []shoal.PagedOp,
 
 // A queue of 10 MB is in memory, so the next owner of its session writes all of it again.
 func TestSessionMovesInShortCalls(t *testing.T) {
+	longtest.Only(t, "it writes large backlogs")
 	t.Parallel()
 	const messages = 200
 	var most atomic.Int64

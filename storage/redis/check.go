@@ -20,7 +20,7 @@ import (
 var ErrEvicts = errors.New("redis: the server evicts keys")
 
 // WithEviction accepts a server whose maxmemory-policy evicts any key, such as allkeys-lru, or is
-// unknown. Sessions and messages that are evicted are lost. The policies that begin with volatile-
+// unknown. Sessions and messages that are evicted are lost. The policies that start with volatile-
 // need no option: they evict only keys that expire, and a Store has none.
 func WithEviction() Option { return func(s *Store) { s.eviction = true } }
 

@@ -39,9 +39,9 @@
 //     sentinels
 //   - optional: CONFIG GET or INFO to check the settings, and INFO to notice each restart of a
 //     server. Without INFO, a cluster notices only restarts that have lost data. BGREWRITEAOF,
-//     without which a crash can leave half of a write in the server's file. RENAME,
-//     without which the end of a session with a long backlog blocks the server until all its
-//     bodies are deleted. WAIT and WAITAOF, without which nothing waits for replicas or disks.
+//     without which a crash can leave a partial write in the server's file. RENAME, without which
+//     the end of a session with a long backlog blocks the server until all its bodies are deleted.
+//     WAIT and WAITAOF, without which nothing waits for replicas or disks.
 //
 // [Store.Open] refuses a server that forbids scripts, limits the number of their arguments, or lets
 // them use only the keys that they declare.
@@ -49,8 +49,9 @@
 // # Durability
 //
 // A Commit is as durable as the configuration of the server makes it. Run CONFIG SET appendonly
-// yes, and only then put that into its configuration; a restart with it would ignore the snapshot.
-// Set appendfsync to always if a crash of the server's machine must not lose anything.
+// yes, and only then add that setting to the configuration file; otherwise a restart would ignore
+// the existing snapshot. Set appendfsync to always if a crash of the server's machine must not lose
+// anything.
 //
 // A Commit also waits for all replicas that are up ([WithReplicas]), so that a failover of Sentinel
 // or Redis Cluster loses nothing. If a replica has not answered for two seconds, commits go on
@@ -58,12 +59,12 @@
 // [Store.Sync]. A single broker waits for replicas too, but never calls Sync.
 //
 // [Store.Open] checks the configuration. It returns [ErrEvicts] unless maxmemory-policy is
-// noeviction or begins with volatile-, or [WithEviction] is set. The broker logs a warning if the
+// noeviction or starts with volatile-, or [WithEviction] is set. The broker logs a warning if the
 // server does not write to disk, has only snapshots, has an appendfsync other than always, does not
 // reveal its configuration, or has replicas and refuses WAIT.
 //
 // A Store asks a server that has started from its append-only file to rewrite that file, because a
-// crash may have left half of a write in it. If the server refuses, the broker's status warns.
+// crash may have left a partial write in it. If the server refuses, the broker's status warns.
 //
 // If the server loses its data while a cluster runs, for example because it was restarted
 // without its files, the nodes notice this within two seconds, log it, and write their
@@ -73,19 +74,21 @@
 //
 // # Backlogs
 //
-// A Store is a [shoal.PagedFencedStorage]: the messages that wait for a client that is away or
-// behind are only in Redis, unless [WithQueuesInMemory] is set or the Store is [Store.Volatile],
-// which it is without an append-only file, even with replicas. Managed services are the exception.
-// A node of a cluster keeps them in memory too while its queues are smaller than 32 MiB, and
-// otherwise for a few seconds or until it has written 16 MiB more, so that it can write them again.
+// A Store is a [shoal.PagedFencedStorage]: the messages for a client that is offline or has fallen
+// behind are kept only in Redis. They are kept in memory too if [WithQueuesInMemory] is set, or if
+// the Store is [Store.Volatile]. A server without an append-only file is volatile even if it has
+// replicas, unless it is a managed service. A node of a cluster keeps them in memory too while its
+// queues are smaller than 32 MiB, and otherwise for a few seconds or until it has written 16 MiB
+// more, so that it can write them again.
 //
 // A body of 256 bytes or more is stored once for all sessions that wait for it. If the nodes of a
 // cluster share a Redis Cluster, it is stored with each session instead. When a session ends, its
 // bodies are deleted a thousand at a time, so the memory returns a little later.
 //
 // When the server reaches its maxmemory, messages that must be stored are refused, and clients can
-// still connect and empty their queues. For that, a Store goes on writing beyond maxmemory. When a
-// broker has written 64 MiB there, it also refuses new persistent sessions and subscriptions.
+// still connect and empty their queues. To allow that, a Store keeps writing beyond maxmemory. When
+// a broker has written 64 MiB beyond the limit, it also refuses new persistent sessions and
+// subscriptions.
 //
 // # Sharing a store in a cluster
 //
@@ -113,23 +116,23 @@
 // the details.
 //
 // When a cluster starts, it scans all keys of the database. Each Store also does so twice a day, to
-// delete what ended sessions have left. If your database has many millions of other keys, use a
-// separate one for Shoal.
+// delete what ended sessions have left behind. If your database has many millions of other keys,
+// use a separate one for Shoal.
 //
 // # A node that fails
 //
-// The other nodes read its sessions in the background. A session comes first if its client returns
-// or a message is for it, and only that client or publisher waits. Sessions with a will or a shared
-// subscription are read at once, and other clients wait for that.
+// The other nodes read its sessions in the background. A session is read first if its client
+// returns or a message is for it, and only that client or publisher waits. Sessions with a will or
+// a shared subscription are read at once, and other clients wait for that.
 //
 // # A shard that is slow, full or down
 //
-// A message that has waited before it was refused may still arrive. The trouble reaches beyond the
-// sessions of the shard in these cases:
+// A message that has waited before it was refused may still arrive. The failure affects more than
+// the sessions on the shard in these cases:
 //
-//   - Retained messages lie on one shard. So do wills, bans, tables and the locks for the QoS 2
-//     messages of shared groups. Each kind fails with its shard, and all kinds wait if the node
-//     that writes them changes meanwhile.
+//   - Retained messages are stored on one shard. So are wills, bans, tables and the locks for the
+//     QoS 2 messages of shared groups. Each kind fails with its shard, and all kinds wait if the
+//     node that writes them changes meanwhile.
 //   - The messages of a shared group may be refused while a member is on that shard.
 //   - A backup fails if it must read a backlog from there, and a new cluster waits for all shards.
 //   - If a node fails too, lists of clients fail until all its sessions are read. If one of them
@@ -146,18 +149,18 @@
 // and the old server stays a primary, some nodes may go on using it. A session that passes to one
 // of them in a failover is then outdated.
 //
-// An identical replica (cluster.Config.Disposable) that has lost its majority founds no cluster for
-// five minutes if its primary has lost all replicas, because a majority may be working with another
-// primary. A user without INFO cannot tell that from a new primary, and waits too. If the other
-// machines are gone for good, start a replica with WithReplicas(0).
+// A stateless replica (cluster.Config.Disposable) that has lost its majority does not create a new
+// cluster for five minutes if its primary has lost all replicas, because a majority may be working
+// with another primary. A user without INFO cannot tell that from a new primary, and waits too. If
+// the other machines are gone permanently, start a replica with WithReplicas(0).
 //
-// If Redis returns to a copy from the time of an earlier cluster, the nodes wait up to ten seconds
-// to see that this has ended.
+// If Redis is restored to a copy from the time of an earlier cluster, the nodes wait up to ten
+// seconds to make sure that the earlier cluster has ended.
 //
-// # Half of a write
+// # Partial writes
 //
-// After a crash, half of an old write can delete stored messages or damage a session. From Redis 7
-// on, the rewrite that a Store asks for prevents that. The risk remains in these cases, which
+// After a crash, a partial write can delete stored messages or damage a session. From Redis 7 on,
+// the rewrite that a Store asks for prevents that. The risk remains in these cases, which
 // aof-load-truncated no rules out if it is set before the crash:
 //
 //   - The Store may not ask for the rewrite.

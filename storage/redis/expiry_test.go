@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
 	"github.com/shoalmq/shoal/storage/redis"
 )
@@ -40,6 +41,7 @@ func TestVolatilePolicyEvictsNothing(t *testing.T) {
 }
 
 func TestSweepDeletesOnlyOldFencesOfEmptySpaces(t *testing.T) {
+	longtest.Only(t, "it starts a Redis Cluster")
 	t.Parallel()
 	for name, start := range map[string]func(*testing.T) string{
 		"one server":    func(t *testing.T) string { return testservers.Redis(t).Addr() },

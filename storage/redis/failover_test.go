@@ -108,7 +108,7 @@ func commitUntilTheEnd(t *testing.T, store *redis.Store) {
 	})
 }
 
-// awaitCommits waits until a server has got the second of two commits that begin from now on, so
+// awaitCommits waits until a server has got the second of two commits that start from now on, so
 // that the first has returned. The limit is below the ten seconds after which the library gives up
 // a silent connection.
 func awaitCommits(t *testing.T, on *testservers.Server) {

@@ -11,10 +11,10 @@ import (
 
 // A server that has reached its maxmemory refuses all writes that need memory. But a client can
 // empty its queue only if the broker may write that it is connected, and which messages it was
-// sent. Redis lets a script finish whose first write was a deletion. So a Store begins with one
+// sent. Redis lets a script finish whose first write was a deletion. So a Store starts with one
 // when the server is full, and tells the broker. The broker then refuses further messages, and
 // later also new sessions and subscriptions. The Store itself refuses nothing: the broker's writes
-// have an order, so a write that fails would stop those that make room.
+// have an order, so a write that fails would stop those that make space.
 
 // probe sets the variable full. KEYS[1] does not exist, so the command changes nothing.
 const probe = `

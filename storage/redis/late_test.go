@@ -24,7 +24,7 @@ import (
 )
 
 // badLink has connections on which nothing arrives any more from a certain script on, until the
-// system sends it again. That may be after the program has closed the connection.
+// system sends it again. That may be after the application has closed the connection.
 type badLink struct {
 	fails atomic.Bool
 	mu    sync.Mutex

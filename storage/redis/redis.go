@@ -13,7 +13,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/base/redisconn"
-	"github.com/shoalmq/shoal/internal/base/redisurl"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 )
 
 // ErrNotOpen is returned by Commit and Scan before Store.Open.
@@ -60,7 +60,8 @@ func WithPrefix(prefix string) Option { return func(s *Store) { s.prefix = prefi
 
 // WithQueuesInMemory makes brokers keep the whole queue of each session in memory too, so that the
 // nodes of a cluster can write it again if Redis loses its data. Give it to all nodes or to none.
-// While Redis has neither an append-only file nor a replica, brokers keep the queues without it.
+// While Redis has neither an append-only file nor a replica, brokers keep the queues in memory even
+// without this option.
 func WithQueuesInMemory() Option { return func(s *Store) { s.queuesInMemory = true } }
 
 // WithClientOption changes the options of the Redis client after the URL was parsed, such as
@@ -91,7 +92,7 @@ const (
 // Open implements shoal.Opener. It connects to the server. If the server has just started and
 // is still loading its data, Open waits.
 func (s *Store) Open(ctx context.Context) error {
-	option, err := redisurl.Parse(s.url)
+	option, err := redisconn.ParseURL(s.url)
 	if err != nil {
 		return fmt.Errorf("redis: the URL cannot be read; %w", err)
 	}
@@ -103,10 +104,7 @@ func (s *Store) Open(ctx context.Context) error {
 	client, err := connect(ctx, option)
 	for began := time.Now(); err != nil && strings.Contains(err.Error(),
 		"LOADING") && ctx.Err() == nil && time.Since(began) < loadingTime; {
-		select {
-		case <-time.After(loadingLook):
-		case <-ctx.Done():
-		}
+		syncx.Sleep(ctx, loadingLook)
 		client, err = connect(ctx, option)
 	}
 	if err != nil {
@@ -132,7 +130,7 @@ func (s *Store) Open(ctx context.Context) error {
 	return nil
 }
 
-// start begins to use a client.
+// start starts to use a client.
 func (s *Store) start(client *redisconn.Client, l *layout, advice []string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -219,8 +217,8 @@ const (
 	voidInfix     = ":void:"   // followed by the number of a call; see late.go
 )
 
-// tag returns the beginning of the keys of a Space. In a Redis Cluster, the part in braces
-// determines the server. It must not be empty, and must not contain a closing brace.
+// tag returns the start of the keys of a Space. In a Redis Cluster, the part in braces determines
+// the server. It must not be empty, and must not contain a closing brace.
 func (s *Store) tag(space string) string { return s.prefix + "{" + escape(space) + "}" }
 
 // bodiesKey returns the name of the hash that has each body under its digest, and the number of

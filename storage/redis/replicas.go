@@ -13,9 +13,9 @@ import (
 
 	"github.com/redis/rueidis"
 
-	"github.com/shoalmq/shoal/internal/base/isolation"
 	"github.com/shoalmq/shoal/internal/base/redisconn"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/store/kv"
 )
 
 // Redis confirms a write before its replicas have it, and any of them may become the next primary.
@@ -44,8 +44,8 @@ var (
 	errReplicaLost    = fmt.Errorf("%w, and no longer counts", errReplicasBehind)
 )
 
-// WithReplicas sets for how many replicas of a primary a commit waits at most. By default it waits
-// for all that are up. With 0 it waits for none, and a failover may lose confirmed data.
+// WithReplicas sets the maximum number of replicas of a primary that a commit waits for. By default
+// it waits for all that are up. With 0 it waits for none, and a failover may lose confirmed data.
 func WithReplicas(most int) Option { return func(s *Store) { s.maxReplicas = max(most, 0) } }
 
 // replicas counts the replicas of a primary that are up.
@@ -80,14 +80,14 @@ func (r *replicas) count() int {
 	return r.up
 }
 
-// isIsolated reports whether the primary has just lost all its replicas; see package isolation.
+// isIsolated reports whether the primary has just lost all its replicas; see kv.RefuseIsolated.
 func (r *replicas) isIsolated() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.up == 0 && time.Since(r.lostAt) < isolation.Limit
+	return r.up == 0 && time.Since(r.lostAt) < kv.IsolationLimit
 }
 
-// confirm judges the result of a WAIT for want replicas, in a commit that began at some time.
+// confirm judges the result of a WAIT for want replicas, in a commit that started at some time.
 func (r *replicas) confirm(result rueidis.RedisResult, want int, began time.Time) error {
 	got, err := result.AsInt64()
 	if result.NonRedisError() != nil {

@@ -43,7 +43,7 @@ type attempt struct {
 	err   error
 }
 
-// attemptAt begins an attempt for the keys with a tag.
+// attemptAt starts an attempt for the keys with a tag.
 func (s *Store) attemptAt(tag string) attempt {
 	a := attempt{slot: slotOf(tag)}
 	a.shard, a.err = s.shardAt(a.slot)

@@ -148,7 +148,7 @@ const keysBatch = "1000"
 
 // Spaces implements shoal.FencedStorage. It scans all keys of the database, including those of
 // other programs, which takes about a second for each million keys. If slots have moved meanwhile,
-// it begins again, since a Space may have gone to a server that was scanned already.
+// it starts again, since a Space may have gone to a server that was scanned already.
 func (s *Store) Spaces(ctx context.Context, prefix string, fn func(space string) error) error {
 	client, err := s.use()
 	for scanned := new(layout); err == nil; {

@@ -10,8 +10,8 @@ import (
 
 	"github.com/redis/rueidis"
 
-	"github.com/shoalmq/shoal/internal/base/isolation"
 	"github.com/shoalmq/shoal/internal/base/redisconn"
+	"github.com/shoalmq/shoal/internal/store/kv"
 )
 
 // This file brings the changes of a commit to their servers.
@@ -20,8 +20,8 @@ import (
 // lacks.
 func (s *Store) write(ctx context.Context, client *redisconn.Client, changes []change,
 ) (stale []string, err error) {
-	if isolation.IsRefused(ctx) && slices.ContainsFunc(changes, s.isOnIsolatedPrimary) {
-		return nil, isolation.Err
+	if kv.RefusesIsolated(ctx) && slices.ContainsFunc(changes, s.isOnIsolatedPrimary) {
+		return nil, kv.ErrIsolated
 	}
 	r := retries{store: s, client: client, began: time.Now(), limit: commitPatience}
 	for {

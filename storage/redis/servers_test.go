@@ -58,7 +58,8 @@ func must(t *testing.T, server *testservers.Server, words ...string) {
 	require.Equal(t, "+OK", answer)
 }
 
-// restricted creates a user with the rights that managed services usually give.
+// restricted creates a user with the permissions that managed services usually
+// give.
 var restricted = []string{"ACL", "SETUSER", "app", "on", ">pw", "~*", "+@all", "-@dangerous"}
 
 func TestContractValkey(t *testing.T) {
@@ -84,6 +85,7 @@ func TestUserWithoutDangerousCommands(t *testing.T) {
 }
 
 func TestRedisClusterWithADeadReplica(t *testing.T) {
+	longtest.Only(t, "it starts a Redis Cluster")
 	t.Parallel()
 	nodes := testservers.RedisCluster(t)
 	for _, n := range nodes {

@@ -203,7 +203,7 @@ func (s *Store) layoutOf(ctx context.Context, client rueidis.Client, ranges []sl
 	return l
 }
 
-// markSpace begins the names of the Spaces whose tags stand for a shard. They have no entries.
+// markSpace starts the names of the Spaces whose tags stand for a shard. They have no entries.
 const markSpace = "mark/"
 
 // tagOn returns a tag whose slot is on a shard, or "" if there is none, as with a prefix in braces.

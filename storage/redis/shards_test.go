@@ -44,7 +44,7 @@ func startOnShards(t *testing.T, shards *testservers.Shards, n int, more ...shoa
 // steady keeps a busy machine from looking like a failure to the servers.
 var steady = []string{"--cluster-node-timeout", "60000", "--appendfsync", "everysec"}
 
-// sleeper creates a session that subscribes to its own name, and whose client is away.
+// sleeper creates a session that subscribes to its own name, and whose client is offline.
 func (c *nodes) sleeper(node int, id string) {
 	c.t.Helper()
 	cl := c.connect(node, id, true)

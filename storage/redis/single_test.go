@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
 	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 	"github.com/shoalmq/shoal/packets"
@@ -140,6 +141,7 @@ func TestSingleBrokerWritesItsDataAgain(t *testing.T) {
 // After a restart of Redis the broker writes its data again, but leaves the backlog that only Redis
 // has.
 func TestRewriteKeepsTheBacklog(t *testing.T) {
+	longtest.Only(t, "it writes large backlogs")
 	t.Parallel()
 	server := testservers.Redis(t)
 	rewritten := make(chan struct{})

@@ -38,7 +38,7 @@ func (s *Store) checkScripts(ctx context.Context, addr string, node server, inCl
 	err := eval("return 0")
 	if lacksCommand(err) {
 		return fmt.Errorf("%w: %s refuses scripts; give the user +eval and +evalsha for the keys "+
-			"that begin with %q: %w", errUnsupported, addr, s.prefix, err)
+			"that start with %q: %w", errUnsupported, addr, s.prefix, err)
 	}
 	if err != nil {
 		return nil //nolint:nilerr // the first commit reports it, if it lasts
@@ -64,7 +64,8 @@ func (s *Store) checkScripts(ctx context.Context, addr string, node server, inCl
 		}
 	}
 	if _, answered := rueidis.IsRedisErr(err); !answered {
-		// A node would take an error of the network for a server that is away, and wait for it.
+		// A node would take an error of the network for a server that is unavailable, and wait for
+		// it.
 		err = errors.New("it closes the connection")
 	}
 	return fmt.Errorf("%w: %s refuses a command with %d arguments, as ElastiCache Serverless does; "+

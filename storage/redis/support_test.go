@@ -17,6 +17,7 @@ import (
 	"github.com/redis/rueidis"
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
 	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 	"github.com/shoalmq/shoal/storage/redis"
@@ -25,6 +26,7 @@ import (
 // The commands are those that Azure Cache for Redis, ElastiCache or Memorystore remove, and the
 // policy is their default.
 func TestContractOnARentedServer(t *testing.T) {
+	longtest.Only(t, "the whole contract with another kind of server")
 	t.Parallel()
 	args := []string{"--maxmemory-policy", "volatile-lru", "--appendonly", "no"}
 	for _, command := range strings.Fields("ACL BGREWRITEAOF BGSAVE CLIENT CLUSTER COMMAND CONFIG " +

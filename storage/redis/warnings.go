@@ -16,7 +16,7 @@ import (
 const warningsInterval = 2 * time.Second
 
 // Warnings implements shoal.StorageWarner. It names the primaries that evict keys or do not say so,
-// and those whose append-only file may have half of a write.
+// and those whose append-only file may have a partial write.
 func (s *Store) Warnings() []string {
 	s.mu.RLock()
 	defer s.mu.RUnlock()

@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"os/exec"
+	"runtime"
 	"strconv"
 	"strings"
 	"testing"
@@ -34,7 +35,7 @@ func Crash(t *testing.T, open func(dir string) shoal.Storage) {
 	t.Helper()
 	if dir := os.Getenv(crashDir); dir != "" {
 		fmt.Fprintln(os.Stderr, commitForEver(open(dir)))
-		os.Exit(1)
+		os.Exit(3) // on Windows, 1 is the status of a process that was killed
 	}
 	if testing.Short() {
 		t.Skip("processes that are killed")
@@ -168,8 +169,8 @@ func killSoon(t *testing.T, dir string, last int) (printed int) {
 	if seen > wait {
 		<-killed
 	}
-	exit := new(exec.ExitError)
-	require.True(t, errors.As(cmd.Wait(), &exit) && exit.ExitCode() == -1,
+	exit, ok := errors.AsType[*exec.ExitError](cmd.Wait())
+	require.True(t, ok && (exit.ExitCode() == -1 || runtime.GOOS == "windows" && exit.ExitCode() == 1),
 		"the process ended by itself: %s", &stderr)
 	return printed
 }

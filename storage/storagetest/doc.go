@@ -1,6 +1,12 @@
 // Package storagetest tests implementations of [shoal.Storage]. The test of a driver consists
 // mostly of a call of [Run].
 //
+//	func TestContract(t *testing.T) {
+//		storagetest.Run(t, func(_ *testing.T, dir string) shoal.Storage {
+//			return mydriver.Open(dir)
+//		}, storagetest.Persistent())
+//	}
+//
 // In addition to the documentation of the interface, it requires the following:
 //
 //   - Keys and Spaces may have up to 65,600 bytes, which is slightly more than a TopicName or a

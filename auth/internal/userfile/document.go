@@ -12,7 +12,6 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/redact"
 	"github.com/shoalmq/shoal/internal/base/textfile"
-	"github.com/shoalmq/shoal/internal/base/typo"
 	"github.com/shoalmq/shoal/internal/base/yamlfile"
 )
 
@@ -45,7 +44,7 @@ func (d *Document) CheckFilter(n *yaml.Node, filter string, denies bool) {
 // withTypo adds a warning if a filter looks mistyped. Beyond maxProblems, one that denies takes the
 // place of the last.
 func withTypo(warnings []Warning, line int, filter string, denies bool) []Warning {
-	switch err := typo.InFilter(filter, denies); {
+	switch err := textfile.TypoInFilter(filter, denies); {
 	case err == nil:
 	case len(warnings) < maxProblems:
 		return append(warnings, Warning{line, err})

@@ -154,7 +154,7 @@ func ParseMosquittoACL(path string, data []byte) (*MosquittoACL, error) {
 			return err
 		}
 		// The line is not shown, because this may be a file with passwords.
-		return errors.New("the line must begin with user, topic or pattern, in lower case")
+		return errors.New("the line must start with user, topic or pattern, in lower case")
 	})
 	return m, err
 }

@@ -8,7 +8,7 @@ import (
 
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/internal/base/textfile"
-	"github.com/shoalmq/shoal/internal/broker/sharerules"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/topics"
 )
 
@@ -70,7 +70,7 @@ func parseAsMosquitto(data []byte) (m *MosquittoACL, warnings []Warning, ok bool
 			problem = cmp.Or(problem, checkUnquoted(r.Filter), checkAccessInTopic(r.Filter))
 			err := topics.ValidateFilter(r.Filter)
 			r.Filter = escape(r.Filter, word == "pattern")
-			if strings.HasPrefix(r.Filter, sharerules.Prefix) {
+			if strings.HasPrefix(r.Filter, access.GroupPrefix) {
 				_, err = acl.Compile(acl.DenyWins, []acl.Rule{r})
 			}
 			if err != nil { // no topic matches it
@@ -107,7 +107,7 @@ func ruleAsMosquitto(text string) (r acl.Rule, ok bool) {
 	return r, ok
 }
 
-// checkAccessInTopic returns an error if a topic begins with an access word that no space follows.
+// checkAccessInTopic returns an error if a topic starts with an access word that no space follows.
 func checkAccessInTopic(topic string) error {
 	word, _ := cutWord(topic)
 	if _, is := accessWords[word]; is {

@@ -14,7 +14,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/base/ipnet"
 	"github.com/shoalmq/shoal/internal/base/textfile"
-	"github.com/shoalmq/shoal/internal/broker/recheck"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -91,7 +91,7 @@ func (s *Settings) Inherit(group Settings) {
 
 const (
 	maxNetworks = 1000
-	// maxLimit is far above any real limit, and leaves the broker room to calculate with it.
+	// maxLimit is far above any real limit, and leaves the broker space to calculate with it.
 	maxLimit = 1 << 50
 )
 
@@ -150,6 +150,6 @@ func ReviewLimits(was, now *shoal.ClientLimits) error {
 	return &shoal.Error{
 		ReasonCode: packets.AdministrativeAction,
 		Reason:     "the limits of the user were changed; connect again",
-		Err:        recheck.ErrLogInAgain,
+		Err:        access.ErrLogInAgain,
 	}
 }

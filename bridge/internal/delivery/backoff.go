@@ -17,5 +17,5 @@ func (b *Backoff) Next() time.Duration {
 	return b.pause/2 + rand.N(b.pause/2+1)
 }
 
-// Reset makes the pauses begin again.
+// Reset makes the pauses start again.
 func (b *Backoff) Reset() { b.pause = 0 }

@@ -61,7 +61,7 @@ func (d *failureState) isNew() bool {
 }
 
 // backOffWithinPatience is backOff after a failure that is new. If the batch has had enough
-// attempts, the pause ends with the patience, so that a bad message holds the others up no longer.
+// attempts, the pause ends with the timeout, so that a bad message holds the others up no longer.
 func (l *loop) backOffWithinPatience(ctx context.Context, e *Error) {
 	l.report(e)
 	pause := l.nextPause(e)

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/bridge/internal/deadletter"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 )
 
@@ -254,7 +253,7 @@ func (l *loop) refuse(ctx context.Context, m shoal.Message, e *Error) {
 }
 
 func (l *loop) setAside(ctx context.Context, m shoal.Message, why shoal.Refusal) {
-	deadletter.SetAside(ctx, l.Host, l.DeadLetterTopic, &m, why)
+	DeadLetter(ctx, l.Host, l.DeadLetterTopic, &m, why)
 }
 
 // backOff reports a failure, and waits before the next attempt.

@@ -10,8 +10,8 @@ import (
 
 // Each bad message takes an attempt of its own, so a device can send them faster than they are
 // refused. While the bridge is behind, most messages of a source that is only refused are therefore
-// set aside without an attempt. Their letters are in doubt, so the broker sends them again later,
-// in turns with new messages.
+// dead-lettered without an attempt. Their letters are in doubt, so the broker sends them again
+// later, in turns with new messages.
 
 const (
 	// longRun is the number of refusals in a row after which a source's messages are skipped.
@@ -56,7 +56,7 @@ func (r *refusals) forget(m *shoal.Message) {
 	}
 }
 
-// skipRefusedSources sets the first pending messages aside, as far as they are to be skipped.
+// skipRefusedSources dead-letters the first pending messages, as far as they are to be skipped.
 func (l *loop) skipRefusedSources(ctx context.Context) {
 	for len(l.pending) > 0 {
 		m := &l.pending[0]

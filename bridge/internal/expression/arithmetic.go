@@ -318,7 +318,7 @@ func toFloat(_ *env, args []any) (any, error) {
 	if text, ok := n.(string); ok {
 		f, err := strconv.ParseFloat(text[:min(len(text), maxDigits)], 64)
 		if err != nil || len(text) > maxDigits {
-			return nil, fmt.Errorf("float: %s is no number", describe(text))
+			return nil, fmt.Errorf("float: %s is not a number", describe(text))
 		}
 		if math.Abs(f) < floatLimit || !isFinite(f) {
 			return f, nil

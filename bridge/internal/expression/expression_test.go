@@ -210,7 +210,7 @@ func memoryOfEachFunction(t *testing.T) {
 		}
 		assert.Less(t, after-before, int64(most), source)
 	}
-	// The repeat leaves room for 200,000 more bytes and elements.
+	// The repeat leaves space for 200,000 more bytes and elements.
 	const loop = `let used = repeat("123456789", 910000); count(1..100, %s != nil)`
 	for call, payload := range map[string]string{
 		`keys(json)`: object, `values(json)`: object, `toPairs(json)`: object, `merge(json, json)`: object,

@@ -98,16 +98,19 @@ func influxLine(e *env, args []any) (any, error) {
 	if !at.Equal(time.Unix(0, at.UnixNano())) {
 		return nil, fmt.Errorf("influxLine: InfluxDB has no time in the year %d", at.Year())
 	}
-	if at.Equal(e.Time) {
-		// The time of arrival has steps of 4 ms, and InfluxDB keeps one point for each time. The ID
-		// fills the lower digits, and is the same when the message is sent again.
-		id := e.message.ID()
-		at = at.Add(time.Duration(binary.BigEndian.Uint64(id[8:]) % (1 << session.ArrivalShift)))
+	// InfluxDB keeps one point for each time, and the times of messages have coarse steps. The ID
+	// fills the lower digits, and is the same when the message is sent again.
+	id := e.message.ID()
+	switch number := binary.BigEndian.Uint64(id[8:]); {
+	case at.Equal(e.Time):
+		at = at.Add(time.Duration(number % (1 << session.ArrivalShift)))
+	case at.Equal(e.Created) && at.Equal(at.Truncate(time.Millisecond)):
+		at = at.Add(time.Duration(number % uint64(time.Millisecond)))
 	}
 	l := line{cost: &e.cost}
 	l.name("", args[0], escapeMeasurement)
 	if strings.HasPrefix(l.String(), "#") {
-		return nil, errors.New("influxLine: a measurement that begins with # would be a comment")
+		return nil, errors.New("influxLine: a measurement that starts with # would be a comment")
 	}
 	for _, key := range slices.Sorted(maps.Keys(tags)) {
 		if v := tags[key]; v != nil && v != "" {

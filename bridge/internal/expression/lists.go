@@ -33,7 +33,7 @@ func isList(v reflect.Value) bool { return v.Kind() == reflect.Slice || v.Kind()
 func (c *cost) eachElement(list any, visit func(any) error) error {
 	v := reflect.ValueOf(list)
 	if !isList(v) {
-		return fmt.Errorf("%s is no list", describe(list))
+		return fmt.Errorf("%s is not a list", describe(list))
 	}
 	for i := range v.Len() {
 		if err := cmp.Or(c.step(), visit(v.Index(i).Interface())); err != nil {

@@ -1,6 +1,7 @@
 package expression
 
 import (
+	"cmp"
 	"encoding/base64"
 	"encoding/hex"
 	"errors"
@@ -22,9 +23,11 @@ type env struct {
 	Payload    string         `expr:"payload"`
 	JSON       any            `expr:"json"` // read through env.parsed
 	Client     string         `expr:"client"`
+	User       string         `expr:"user"`
 	QoS        int            `expr:"qos"`
 	Retain     bool           `expr:"retain"`
 	Time       time.Time      `expr:"time"`
+	Created    time.Time      `expr:"created"`
 	ID         string         `expr:"id"`
 	Properties map[string]any `expr:"properties"`
 
@@ -43,12 +46,13 @@ const (
 	usesJSON
 	usesClient
 	usesID
+	usesCreated
 	usesProperties
 )
 
 var variablesByName = map[string]variables{
 	"levels": usesLevels, "payload": usesPayload, "json": usesJSON, "client": usesClient,
-	"id": usesID, "properties": usesProperties,
+	"user": usesClient, "id": usesID, "created": usesCreated, "properties": usesProperties,
 }
 
 // Input evaluates expressions for one message after another. It prepares a value when the first
@@ -62,7 +66,7 @@ type Input struct {
 func (in *Input) Set(m *shoal.Message) {
 	in.env = env{
 		Topic: m.TopicName, Client: m.Publisher, QoS: int(m.QoS), Retain: m.Retain,
-		Time: m.Time().UTC(), message: m,
+		User: m.User, Time: m.Time().UTC(), message: m,
 	}
 	if in.env.Time.IsZero() { // a sample
 		in.env.Time = time.Now().UTC()
@@ -114,6 +118,9 @@ func (e *env) prepare(missing variables) {
 	if missing&usesID != 0 {
 		id := e.message.ID()
 		e.ID = hex.EncodeToString(id[:])
+	}
+	if missing&usesCreated != 0 {
+		e.Created = cmp.Or(e.message.Created(), e.Time).UTC()
 	}
 	if missing&usesProperties != 0 {
 		e.Properties = Properties(&e.message.Properties)

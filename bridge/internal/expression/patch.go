@@ -57,7 +57,7 @@ var added = map[string]function{
 	},
 }
 
-// ownPrefix begins the names of the functions of replaced and added. An expression cannot name
+// ownPrefix starts the names of the functions of replaced and added. An expression cannot name
 // them, because of the space.
 const ownPrefix = "own "
 

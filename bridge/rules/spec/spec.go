@@ -1,6 +1,6 @@
 // Package spec has the descriptions of rules and of their results. Package bridge/rules runs them.
-// These types are apart, so that package admin does not link the expression language into programs
-// without rules. Their JSON is that of the HTTP API.
+// These types are in a separate package, so that package admin does not link the expression
+// language into programs without rules. Their JSON is that of the HTTP API.
 package spec
 
 import "time"
@@ -30,7 +30,8 @@ type Action struct {
 	Payload string `json:"payload,omitempty" doc:"expression; default: the payload of the message"`
 	// Bridge is the name of the only bridge that gets the message. By default it is published.
 	Bridge string `json:"bridge,omitempty" doc:"the bridge that gets the message; default: it is published"`
-	// QoS is that of the message if it is nil.
+	// QoS is the QoS of the result. If it is nil, the QoS of the message is
+	// kept.
 	QoS    *int `json:"qos,omitempty" doc:"default: that of the message"`
 	Retain bool `json:"retain,omitempty"`
 }
@@ -47,7 +48,7 @@ type List struct {
 	Bridges []string `json:"bridges" doc:"the names that an action may use"`
 }
 
-// Status is a rule with what it has done.
+// Status is a rule together with its statistics.
 type Status struct {
 	Rule Rule `json:"rule"`
 	// Fixed says that the rule comes from the configuration, and not from the table.
@@ -71,8 +72,8 @@ type Counters struct {
 // Trial says what a rule would do with a message.
 type Trial struct {
 	Topic string `json:"topic"`
-	// Payload is the beginning of the payload, with U+FFFD for bytes that are not UTF-8.
-	Payload string   `json:"payload" doc:"its beginning, with U+FFFD for bytes that are not UTF-8"`
+	// Payload is the start of the payload, with U+FFFD for bytes that are not UTF-8.
+	Payload string   `json:"payload" doc:"its start, with U+FFFD for bytes that are not UTF-8"`
 	Result  Result   `json:"result" enum:"no_match skipped passed failed"`
 	Error   string   `json:"error,omitempty"`
 	Outputs []Output `json:"outputs"`

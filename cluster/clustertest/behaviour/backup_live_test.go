@@ -20,6 +20,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/storage/memory"
 )
@@ -44,6 +45,7 @@ func (s *installation) keepReconnecting(ctx context.Context, number int) {
 }
 
 func TestRestoreKeepsReconnectingClientsAway(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	forKinds(t, kinds[1:], func(t *testing.T, kind string) {
 		const devices = 20
 		s := newInstallation(t, kind)
@@ -80,6 +82,7 @@ func TestRestoreKeepsReconnectingClientsAway(t *testing.T) {
 // The CONNECTs time out at different steps of their moves. After the last step but one, the old node
 // keeps the session unchanged for 30 seconds.
 func TestRestoreWaitsForAnAbandonedMove(t *testing.T) {
+	longtest.Only(t, "it simulates a cluster for a long time")
 	synctest.Test(t, func(t *testing.T) {
 		const devices, hop = 50, 20 * time.Millisecond
 		s := newInstallation(t, "replicated log")
@@ -120,6 +123,7 @@ func (f stalledFile) ReadAt(p []byte, at int64) (int, error) {
 }
 
 func TestClientsWaitAsLongAsTheNodeThatRestoresLives(t *testing.T) {
+	longtest.Only(t, "it simulates a cluster for a long time")
 	synctest.Test(t, func(t *testing.T) {
 		s := newInstallation(t, "replicated log")
 		s.absent(0, "device", "t")
@@ -153,6 +157,7 @@ func savedBackup(t *testing.T) (path string) {
 }
 
 func TestProgramRestoresOnceWhenItStarts(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	forKinds(t, kinds[1:], func(t *testing.T, kind string) {
 		publishAtOnce := func(ctx context.Context, b *shoal.Broker, _ func(error)) error {
 			return b.Publish(ctx, shoal.Message{TopicName: "early", Payload: []byte("m"), QoS: 1, Retain: true})

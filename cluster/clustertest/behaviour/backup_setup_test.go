@@ -62,6 +62,7 @@ func newInstallation(t *testing.T, kind string, opts ...shoal.Option) *installat
 }
 
 func (s *installation) startCluster(kind string, opts []shoal.Option) {
+	longtest.Cluster(s.t)
 	where := clustertest.WithDisk()
 	if kind == "shared store" {
 		store := clustertest.NewSharedStorage()

@@ -19,6 +19,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/internal/base/clock"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/sleeptest"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -185,7 +186,7 @@ func TestLimitsOfTables(t *testing.T) {
 	})
 }
 
-// The broker stores its time in a table. That record needs no room, and takes none from the users.
+// The broker stores its time in a table. That record needs no space, and takes none from the users.
 func TestStoredTimeIsOutsideTheLimitOfTables(t *testing.T) {
 	forKinds(t, kinds[1:], func(t *testing.T, kind string) {
 		s := newInstallation(t, kind, shoal.WithTableLimit(int64(65+len("things")+1)))
@@ -225,6 +226,7 @@ func TestTableBeforeStartAndAfterShutdown(t *testing.T) {
 }
 
 func TestTablesInBackups(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	next := map[string]string{
 		"storage": "shared store", "shared store": "replicated log", "replicated log": "storage",
 	}

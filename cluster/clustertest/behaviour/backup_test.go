@@ -240,7 +240,8 @@ func TestTimeGoesOnInABackup(t *testing.T) {
 	})
 }
 
-// The program has made its named subscription again by the time of the restore, or makes it later.
+// The application has made its durable subscription again by the time of the restore, or makes it
+// later.
 func TestNamedSubscriptionGetsItsMessages(t *testing.T) {
 	forKinds(t, kinds[1:], func(t *testing.T, kind string) {
 		subscribe := func(s *installation, name string) *shoal.Subscription {
@@ -338,6 +339,7 @@ func TestMessagesOfGroupsMoveDuringABackup(t *testing.T) {
 }
 
 func TestBackupFailsRatherThanLackSomething(t *testing.T) {
+	longtest.Only(t, "it simulates a cluster for a long time")
 	forKinds(t, kinds[2:], func(t *testing.T, kind string) {
 		s := newInstallation(t, kind)
 		for i := range 3 {
@@ -362,6 +364,7 @@ func TestBackupFailsRatherThanLackSomething(t *testing.T) {
 }
 
 func TestBackupEndsWithItsContextAndItsFile(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	forKinds(t, kinds[1:3], func(t *testing.T, kind string) {
 		s := newInstallation(t, kind)
 		s.absent(1, "c", "t")

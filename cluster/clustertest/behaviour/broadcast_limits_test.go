@@ -12,7 +12,8 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
-	"github.com/shoalmq/shoal/internal/state/broadcast"
+	"github.com/shoalmq/shoal/internal/state/fanout"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 )
 
 // The 40 messages of leaveNearTheLimit take three quarters of this limit.
@@ -38,13 +39,14 @@ func (w *operated) requireNoDropAtALimit() {
 }
 
 func TestBroadcastCountsOnceInSharedLimitsHoweverManySessionsHaveTakenIt(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	withLists(t, withRules(sharedLimit), func(t *testing.T, w *operated) {
 		w.absent(1, "spare", "all") // d0 will not sleep again
 		all := w.leaveNearTheLimit()
 		w.connect(1, "d0").Close() // it acknowledges nothing
 		sent := shoal.Message{TopicName: "d1", QoS: 1, Payload: []byte("sent")}
 		require.NoError(t, w.node(0).Send(t.Context(), "d1", sent))
-		for i := 2; i < broadcast.ManyRecipients; i++ {
+		for i := 2; i < fanout.ManyRecipients; i++ {
 			w.publish(0, fmt.Sprint("d", i), "own")
 		}
 		w.requireNoDropAtALimit()
@@ -58,6 +60,7 @@ func TestBroadcastCountsOnceInSharedLimitsHoweverManySessionsHaveTakenIt(t *test
 }
 
 func TestRestoredBroadcastCountsOnceInSharedLimits(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	withLists(t, withRules(sharedLimit), func(t *testing.T, w *operated) {
 		all := w.leaveNearTheLimit()
 		var file bytes.Buffer
@@ -76,10 +79,11 @@ func TestRestoredBroadcastCountsOnceInSharedLimits(t *testing.T) {
 }
 
 func TestTakenBroadcastsPayAtASharedLimit(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	withLists(t, withRules(sharedLimit), func(t *testing.T, w *operated) {
 		w.absent(1, "other", "other")
 		w.leaveNearTheLimit()
-		for i := range broadcast.ManyRecipients {
+		for i := range fanout.ManyRecipients {
 			w.publish(0, fmt.Sprint("d", i), "own")
 		}
 		time.Sleep(time.Minute) // the list is empty then
@@ -112,6 +116,7 @@ func (r *slowly) Authorize(ctx context.Context, a *shoal.AccessRequest) error {
 }
 
 func TestBroadcastBetweenTwoQuickChangesOfRightsIsDenied(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	rights := new(slowly)
 	options := func() []shoal.Option { return []shoal.Option{shoal.WithAuthenticator(rights)} }
 	withLists(t, options, func(t *testing.T, w *operated) {
@@ -127,7 +132,7 @@ func TestBroadcastBetweenTwoQuickChangesOfRightsIsDenied(t *testing.T) {
 		w.publish(0, "all", "denied")
 		deny(false)
 		w.publish(0, "all", "after")
-		for i := range broadcast.ManyRecipients {
+		for i := range fanout.ManyRecipients {
 			w.gets(fmt.Sprint("d", i), strings.Fields("before after"), user("device"))
 		}
 	})

@@ -9,12 +9,14 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
-	"github.com/shoalmq/shoal/internal/state/broadcast"
+	"github.com/shoalmq/shoal/internal/state/fanout"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/packets"
 )
 
 // A copy of the list for one device would exceed the limit.
 func TestLookingAtADeviceLeavesItsBroadcastsInTheList(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	limit := shoal.WithTotalLimits(shoal.TotalLimits{QueuedBytes: 15_000})
 	withLists(t, withRules(limit), func(t *testing.T, w *operated) {
 		w.leaveDevices()
@@ -38,6 +40,7 @@ func TestLookingAtADeviceLeavesItsBroadcastsInTheList(t *testing.T) {
 }
 
 func TestBroadcastOfASessionThatEndsIsReportedAsDropped(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	withLists(t, withRules(), func(t *testing.T, w *operated) {
 		dropped := func() uint64 { return w.node(1).Metrics().Dropped[shoal.DropSessionEnded] }
 		w.leaveDevices(func(p *packets.Connect) { p.Properties.SessionExpiryInterval = packets.Some(uint32(60)) })
@@ -48,13 +51,14 @@ func TestBroadcastOfASessionThatEndsIsReportedAsDropped(t *testing.T) {
 		time.Sleep(time.Second)
 		require.EqualValues(t, 3*2, dropped())
 		time.Sleep(2 * time.Minute)
-		require.EqualValues(t, broadcast.ManyRecipients*2, dropped())
+		require.EqualValues(t, fanout.ManyRecipients*2, dropped())
 	})
 }
 
 func TestExpiredBroadcastIsReportedOnceForEachDevice(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	withLists(t, withRules(), func(t *testing.T, w *operated) {
-		for i := range broadcast.ManyRecipients {
+		for i := range fanout.ManyRecipients {
 			w.absent(1, fmt.Sprint("d", i), "all", "+")
 		}
 		time.Sleep(3 * time.Second)
@@ -62,6 +66,6 @@ func TestExpiredBroadcastIsReportedOnceForEachDevice(t *testing.T) {
 		m.Properties.MessageExpiryInterval = packets.Some(uint32(5))
 		require.NoError(t, w.node(0).Publish(t.Context(), m))
 		time.Sleep(time.Minute)
-		require.EqualValues(t, broadcast.ManyRecipients, w.node(1).Metrics().Dropped[shoal.DropExpired])
+		require.EqualValues(t, fanout.ManyRecipients, w.node(1).Metrics().Dropped[shoal.DropExpired])
 	})
 }

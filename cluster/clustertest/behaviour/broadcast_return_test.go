@@ -13,7 +13,8 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
-	"github.com/shoalmq/shoal/internal/state/broadcast"
+	"github.com/shoalmq/shoal/internal/state/fanout"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/storage/memory"
 )
@@ -42,7 +43,7 @@ func TestFleetThatReturnsToBroadcastsKeepsCommitsShort(t *testing.T) {
 		store.largest.Store(0)
 		oneAtATime := func(p *packets.Connect) { p.Properties.ReceiveMaximum = packets.Some[uint16](1) }
 		var wg sync.WaitGroup
-		for i := range broadcast.ManyRecipients {
+		for i := range fanout.ManyRecipients {
 			wg.Go(func() {
 				c := w.connect(0, fmt.Sprint("d", i), oneAtATime)
 				require.Equal(t, mqtt.Numbered(1)[0], string(c.Receive().Payload))
@@ -63,7 +64,7 @@ func TestFleetReturnsToBroadcastsInTimeOnASlowDisk(t *testing.T) {
 		w.leaveDevices()
 		w.publish(0, "all", mqtt.Numbered(130)...)
 		var wg sync.WaitGroup
-		for i := range broadcast.ManyRecipients {
+		for i := range fanout.ManyRecipients {
 			wg.Go(func() {
 				require.Equal(t, mqtt.Numbered(1)[0], string(w.connect(0, fmt.Sprint("d", i)).Receive().Payload))
 			})
@@ -73,6 +74,7 @@ func TestFleetReturnsToBroadcastsInTimeOnASlowDisk(t *testing.T) {
 }
 
 func TestRefusedSendLeavesTheBroadcastsInTheList(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	withLists(t, withRules(), func(t *testing.T, w *operated) {
 		w.leaveDevices()
 		w.publish(0, "all", mqtt.Numbered(100)...)

@@ -15,7 +15,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
-	"github.com/shoalmq/shoal/internal/state/broadcast"
+	"github.com/shoalmq/shoal/internal/state/fanout"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/sleeptest"
 	"github.com/shoalmq/shoal/packets"
@@ -23,7 +23,7 @@ import (
 	"github.com/shoalmq/shoal/tenants"
 )
 
-// allAreBroadcasts makes each message for an absent client a broadcast, and lets 16 fill the list.
+// allAreBroadcasts makes each message for an offline client a broadcast, and lets 16 fill the list.
 var allAreBroadcasts = sleeptest.Extremes(1)
 
 // withLists runs a test where broadcasts are stored: in a single broker, and in the replicated log.
@@ -34,6 +34,7 @@ func withLists(t *testing.T, options func() []shoal.Option, fn func(t *testing.T
 		synctest.Test(t, func(t *testing.T) { fn(t, singleWith(t, options())) })
 	})
 	t.Run("replicated log", func(t *testing.T) {
+		longtest.Cluster(t)
 		synctest.Test(t, func(t *testing.T) {
 			c := clustertest.New(t, 3, clustertest.WithDisk(),
 				clustertest.WithBroker(func(int) []shoal.Option { return options() }))
@@ -64,10 +65,10 @@ func (w *operated) crashAll() {
 	}
 }
 
-// leaveDevices leaves so many sleeping sessions on node 1 that a message for all is a broadcast. Each
-// has its own topic too.
+// leaveDevices leaves so many hibernating sessions on node 1 that a message for all is a broadcast.
+// Each has its own topic too.
 func (w *operated) leaveDevices(opts ...option) {
-	for i := range broadcast.ManyRecipients {
+	for i := range fanout.ManyRecipients {
 		id := fmt.Sprint("d", i)
 		c := w.connect(1, id, opts...)
 		c.Subscribe(1, "all", id)
@@ -108,7 +109,7 @@ func TestBroadcastsWaitInTheListThroughFaults(t *testing.T) {
 		w.publish(0, "all", "4")
 		w.gets("d0", strings.Fields("1 own 2 3 4"))
 		w.gets("d1", strings.Fields("3 4"))
-		for i := 2; i < broadcast.ManyRecipients; i++ {
+		for i := 2; i < fanout.ManyRecipients; i++ {
 			w.gets(fmt.Sprint("d", i), strings.Fields("1 2 3 4"))
 		}
 		if w.cluster == nil || longtest.Enabled(t) {
@@ -158,6 +159,7 @@ func (*switchable) FindPrincipal(_ context.Context, p *shoal.Principal) (*shoal.
 }
 
 func TestBroadcastFollowsTheRightsAndSubscriptionsOfItsTime(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	rights := new(switchable)
 	options := func() []shoal.Option {
 		return []shoal.Option{shoal.WithAuthenticator(rights), allAreBroadcasts}
@@ -196,6 +198,7 @@ func TestBroadcastFollowsTheRightsAndSubscriptionsOfItsTime(t *testing.T) {
 }
 
 func TestSessionsTakeTheBroadcastsOfAListThatOverflows(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	withLists(t, withRules(allAreBroadcasts), func(t *testing.T, w *operated) {
 		w.absent(1, "a", "all")
 		w.absent(1, "b", "all")
@@ -243,6 +246,7 @@ func TestLimitOfAQueueAppliesToBroadcastsWhenItsSessionWakes(t *testing.T) {
 }
 
 func TestTenantPaysOnceForItsBroadcastsAndOnlyForThose(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	const size, room = 10_000, 10
 	options := func() []shoal.Option {
 		manager, err := tenants.New(tenants.Config{Defaults: tenants.Limits{QueuedBytes: room * size}})
@@ -259,7 +263,7 @@ func TestTenantPaysOnceForItsBroadcastsAndOnlyForThose(t *testing.T) {
 		time.Sleep(time.Second)
 		require.LessOrEqual(t, w.queuedOn(1), 4+room)
 		require.GreaterOrEqual(t, w.node(1).Metrics().Dropped[shoal.DropBrokerFull],
-			uint64(2*room*broadcast.ManyRecipients))
+			uint64(2*room*fanout.ManyRecipients))
 		w.gets("d0", payloads[:4], user("calm"))
 	})
 }

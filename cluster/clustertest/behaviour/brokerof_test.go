@@ -18,7 +18,8 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
 )
 
-// brokerSeeker is code of the program on one node. It notes the broker of each context that it gets.
+// brokerSeeker is code of the application on one node. It notes the broker of each context that it
+// gets.
 type brokerSeeker struct {
 	mu    sync.Mutex
 	found map[string]*shoal.Broker // by the kind of call

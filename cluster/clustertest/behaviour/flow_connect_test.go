@@ -105,6 +105,7 @@ func retainedWill(p *packets.Connect) {
 // A will that the store has delayed still comes, but replaces nothing that was retained or deleted
 // after it was due.
 func TestLateWillDoesNotReplaceALaterRetainedMessage(t *testing.T) {
+	longtest.Only(t, "it simulates a cluster for a long time")
 	t.Parallel()
 	for name, test := range map[string]struct {
 		publishes bool
@@ -151,8 +152,9 @@ func TestLateWillDoesNotReplaceALaterRetainedMessage(t *testing.T) {
 	}
 }
 
-// Devices connect again at various moments while the store is away for six seconds. Each
-// subscriber gets the will of each connection that was taken over [MQTT-3.1.2-8].
+// Devices connect again at various moments while the store is unavailable for six
+// seconds. Each subscriber gets the will of each connection that was taken over
+// [MQTT-3.1.2-8].
 func TestWillOfATakeoverComesAlthoughTheStoreIsAway(t *testing.T) {
 	longtest.Only(t, "128 takeovers")
 	t.Parallel()
@@ -215,7 +217,7 @@ func takeOverWhileAway(t *testing.T, c *clustertest.Cluster, store *clustertest.
 	}
 }
 
-// A node begins to refuse messages just while it tells the others that it publishes a will. The
+// A node starts to refuse messages just while it tells the others that it publishes a will. The
 // next attempt counts as a repetition, which subscribers with QoS 0 do not get. So they must get
 // the first one.
 func TestWillComesAlthoughTheStoreBeginsToRefuse(t *testing.T) {

@@ -162,7 +162,7 @@ func TestDelayedMessageThatTheTableRefuses(t *testing.T) {
 	})
 }
 
-// BenchmarkDelayed lets one publisher store messages for an absent subscriber, and as many delayed
+// BenchmarkDelayed lets one publisher store messages for an offline subscriber, and as many delayed
 // ones. It reports the time for one of each, and the ratio.
 func BenchmarkDelayed(b *testing.B) {
 	limits := delayed.Config{MaxMessages: 1 << 30, MaxBytes: 1 << 30}

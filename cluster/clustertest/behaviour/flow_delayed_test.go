@@ -13,6 +13,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/hook/delayed"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -68,6 +69,7 @@ func expectAt(c *mqtttest.Client, at time.Time, topic, payload string) *packets.
 }
 
 func TestDelayedMessagesComeOnTimeAfterARestart(t *testing.T) {
+	longtest.Only(t, "it simulates a cluster for a long time")
 	withDelays(t, []string{alone, inLog, sharedStore}, delayed.Config{}, func(t *testing.T, s *delayedSite) {
 		sub, pub := s.client(0, "sub", "u"), s.client(1, "pub", "u")
 		sub.Subscribe(2, "#", "$delayed/#")
@@ -126,6 +128,7 @@ func TestDelayedMessagesSurviveTheLossOfEachNode(t *testing.T) {
 }
 
 func TestDelayedMessagesAreReplacedAndCancelled(t *testing.T) {
+	longtest.Only(t, "it simulates a cluster for a long time")
 	withDelays(t, []string{alone, inLog}, delayed.Config{}, func(t *testing.T, s *delayedSite) {
 		sub, pub, other := s.client(0, "sub", "u"), s.client(1, "pub", "u"), s.client(2, "other", "u")
 		sub.Subscribe(1, "a")

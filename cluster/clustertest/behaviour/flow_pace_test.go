@@ -13,7 +13,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
-	"github.com/shoalmq/shoal/internal/transport/pipe"
+	"github.com/shoalmq/shoal/internal/transport/wire"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -95,7 +95,7 @@ func consumeInBatches(t *testing.T, w *world, first time.Duration) {
 
 // buffered reads ahead, as the kernel does for a socket.
 func buffered(c net.Conn) net.Conn {
-	near, far := pipe.New("buffer")
+	near, far := wire.Pipe("buffer")
 	go func() { _, _ = io.Copy(far, c); _ = far.Close() }()
 	go func() { _, _ = io.Copy(c, far); _ = c.Close() }()
 	return near
@@ -203,7 +203,7 @@ func lastDropped(t *testing.T, b *shoal.Broker, id string) string {
 	return d.Drops[0].LastTopic
 }
 
-// burst sends what takes the link a number of seconds, and then a message of QoS 1.
+// burst sends what takes the link a number of seconds, and then a QoS 1 message.
 func burst(t *testing.T, w *world, seconds int) {
 	sub := w.connect(1, "sub", true, slow)
 	sub.Subscribe(1, "t", "end")
@@ -215,10 +215,12 @@ func burst(t *testing.T, w *world, seconds int) {
 }
 
 func TestShortBurstOfQoS0LosesNothingAndKeepsItsPlace(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	aloneAndInACluster(t, func(t *testing.T, w *world) { burst(t, w, 25) })
 }
 
 func TestQoS0WaitCanBeLonger(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	aloneAndInACluster(t, func(t *testing.T, w *world) { burst(t, w, 38) },
 		shoal.WithLimits(shoal.Limits{QoS0Wait: time.Hour}))
 }

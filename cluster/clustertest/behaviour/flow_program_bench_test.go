@@ -123,8 +123,9 @@ func (p *publishing) whenDue(n int) (stored, due float64, late time.Duration) {
 }
 
 // BenchmarkProgramPublishes compares the processor time of all nodes for a message of 100 bytes to
-// the persistent session of an absent client. The message comes from a client that sends 500 at a
-// time, from PublishBatch with as many, from a loop of Publish, or from a delayed message that is due.
+// the persistent session of an offline client. The message comes from a client that sends 500 at a
+// time, from PublishBatch with as many, from a loop of Publish, or from a delayed message that is
+// due.
 func BenchmarkProgramPublishes(b *testing.B) {
 	for _, nodes := range []int{1, 3} {
 		b.Run(fmt.Sprint("nodes=", nodes), func(b *testing.B) {

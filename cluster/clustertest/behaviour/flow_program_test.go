@@ -15,6 +15,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/hook/delayed"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/storage/memory"
@@ -90,6 +91,7 @@ func TestBatchesAndDueMessagesShareCommits(t *testing.T) {
 }
 
 func TestRequestWithoutSubscribersReturnsAtOnce(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	forKinds(t, kinds[1:], func(t *testing.T, kind string) {
 		s := newInstallation(t, kind)
 		s.absent(1, "away", "away")

@@ -69,8 +69,10 @@ func newSite(t *testing.T, kind string, options func(int) []shoal.Option) *site 
 	case alone:
 		s.startAlone()
 	case inLog:
+		longtest.Cluster(t)
 		s.cluster = clustertest.New(t, 3, clustertest.WithDisk(), clustertest.WithBroker(s.options))
 	default:
+		longtest.Cluster(t)
 		s.cluster = clustertest.New(t, 3, clustertest.WithBroker(s.options),
 			clustertest.WithSharedStorage(clustertest.NewSharedStorage()))
 	}

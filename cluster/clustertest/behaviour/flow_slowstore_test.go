@@ -53,7 +53,7 @@ func TestSlowStoreMovesNoMessagesOfAGroup(t *testing.T) {
 		synctest.Wait()
 		store.written.Store(0)
 		store.delay.Store(int64(20 * time.Second))
-		// The members begin to answer one after another, and then wait for their PUBRELs.
+		// The members start to answer one after another, and then wait for their PUBRELs.
 		for _, c := range all {
 			for range 20 {
 				c.Send(&packets.PubRec{PacketID: c.NextPublish().PacketID})

@@ -10,6 +10,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/clustertest"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/storage/memory"
@@ -36,6 +37,7 @@ func aloneAndInACluster(t *testing.T, fn func(t *testing.T, w *world), opts ...s
 		})
 	})
 	t.Run("three nodes", func(t *testing.T) {
+		longtest.Cluster(t)
 		synctest.Test(t, func(t *testing.T) {
 			fn(t, &world{t: t, cluster: clustertest.New(t, 3,
 				clustertest.WithBroker(func(int) []shoal.Option { return opts }))})

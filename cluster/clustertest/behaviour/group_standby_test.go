@@ -13,6 +13,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -49,6 +50,7 @@ func (g *groupScene) listedAsActive() (ids []string) {
 
 // The backlog is longer than the window in memory, and its first messages are in flight.
 func TestStandbyReplacesAMemberThatHangs(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	everywhere(t, impatient(shoal.WithBacklogWindow(16)), func(t *testing.T, w *operated) {
 		g := &groupScene{operated: w}
 		for i, c := range []struct {
@@ -203,7 +205,7 @@ func TestStandbyReplacesASubscriptionOfTheProgram(t *testing.T) {
 	})
 }
 
-// While the store hangs, it is the broker that holds back the messages of QoS 2.
+// While the store hangs, it is the broker that holds back the QoS 2 messages.
 func TestActiveMemberStaysWhileTheStoreHangs(t *testing.T) {
 	store := clustertest.NewSharedStorage()
 	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
@@ -251,6 +253,7 @@ func TestEachTenantHasItsOwnActiveMember(t *testing.T) {
 
 // The member returns to its group with a backlog, and still hangs.
 func TestStandbyPassesItsBacklogOn(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	options := strategy(shoal.SharedSticky, shoal.WithBacklogWindow(16))
 	everywhere(t, options, func(t *testing.T, w *operated) {
 		g := &groupScene{operated: w, qos: 2}

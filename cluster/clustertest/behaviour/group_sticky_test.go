@@ -223,7 +223,8 @@ func TestStandbyTakesOverFromAFailedNode(t *testing.T) {
 	}
 }
 
-// A subscription of the program outlasts the eviction of its node, unlike a connection.
+// A subscription of the application outlasts the eviction of its node, unlike a
+// connection.
 func TestProgramOnAnEvictedNodeReturnsAsAStandby(t *testing.T) {
 	inClusters(t, func(t *testing.T, w *operated) {
 		g := &groupScene{operated: w, qos: 1}
@@ -246,7 +247,7 @@ func TestProgramOnAnEvictedNodeReturnsAsAStandby(t *testing.T) {
 	}))
 }
 
-// joinsAnyGroup admits everybody, also to the groups of the program.
+// joinsAnyGroup admits everybody, also to the groups of the application.
 type joinsAnyGroup struct{}
 
 func (joinsAnyGroup) Authenticate(context.Context, *shoal.Credentials) (*shoal.Principal, error) {
@@ -259,6 +260,7 @@ func (joinsAnyGroup) Authorize(ctx context.Context, _ *shoal.AccessRequest) erro
 }
 
 func TestNodesAgreeOnTheActiveMemberAfterASnapshot(t *testing.T) {
+	longtest.Only(t, "it simulates a cluster for a long time")
 	inClusters(t, func(t *testing.T, w *operated) {
 		g := &groupScene{operated: w, qos: 1}
 		active := g.join(2, "active")

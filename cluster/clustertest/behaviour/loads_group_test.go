@@ -83,6 +83,7 @@ func TestHungMemberGetsOnlyItsWindow(t *testing.T) {
 
 // A member whose jobs take longer than a stall takes part again after each of them.
 func TestMemberWithLongJobsGetsWhatItCanDo(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	onOneAndThree(t, func(t *testing.T, s *loadSite) {
 		workers := s.workers(1, 0, 3*time.Second, 0)
 		l := load{qos: 1, messages: 1000, size: 10, window: 20, every: 10 * time.Millisecond}
@@ -93,7 +94,7 @@ func TestMemberWithLongJobsGetsWhatItCanDo(t *testing.T) {
 	})
 }
 
-// If all members stall, all stay busy, and messages of QoS 0 still reach one.
+// If all members stall, all stay busy, and QoS 0 messages still reach one.
 func TestSlowMembersShareABacklog(t *testing.T) {
 	onOneAndThree(t, func(t *testing.T, s *loadSite) {
 		const job = 3 * time.Second
@@ -109,7 +110,7 @@ func TestSlowMembersShareABacklog(t *testing.T) {
 	})
 }
 
-// Each group has its own turn, also if many get the same messages.
+// Each group has its own turn, even if many get the same messages.
 func TestManyGroupsShareEvenly(t *testing.T) {
 	onOneAndThree(t, func(t *testing.T, s *loadSite) {
 		var workers []*peer

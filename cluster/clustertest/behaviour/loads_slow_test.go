@@ -38,7 +38,7 @@ func TestSlowSubscriberPaysAlone(t *testing.T) {
 	}
 }
 
-// The log names a subscriber for which nobody waits, also while its burst allowance prevents drops.
+// The log names a subscriber for which nobody waits, even while its burst allowance prevents drops.
 func TestVerySlowSubscriberIsNamed(t *testing.T) {
 	longtest.Only(t, "minutes of virtual time")
 	onOneAndThree(t, func(t *testing.T, s *loadSite) {

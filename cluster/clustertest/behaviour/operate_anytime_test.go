@@ -22,7 +22,7 @@ import (
 	"github.com/shoalmq/shoal/admin"
 	"github.com/shoalmq/shoal/cluster"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
-	"github.com/shoalmq/shoal/internal/transport/pipe"
+	"github.com/shoalmq/shoal/internal/transport/wire"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/storage/memory"
 )
@@ -30,10 +30,11 @@ import (
 // Every method of a broker, and its health checks, may be called before, during and after its start
 // and its shutdown. The test has real time and real sockets, because it looks for races.
 func TestMethodsMayBeCalledAtAnyTime(t *testing.T) {
+	longtest.Only(t, "it calls each method in real time")
 	for _, kind := range []string{"single broker", "node"} {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
-			for round := range longtest.Or(t, 1, 10) {
+			for round := range 10 {
 				callThroughoutLife(t, kind == "node", round%2 == 0)
 			}
 		})
@@ -114,7 +115,7 @@ func callAllOnce(t *testing.T, b *shoal.Broker) {
 	wg.Wait()
 }
 
-// callsOf returns a call of each method that does not begin or end the service.
+// callsOf returns a call of each method that does not start or end the service.
 func callsOf(t *testing.T, b *shoal.Broker) (calls []func()) {
 	for method, value := range reflect.ValueOf(b).Methods() {
 		if !slices.Contains([]string{"Start", "Run", "Shutdown", "Drain", "DrainNode"}, method.Name) {
@@ -207,7 +208,7 @@ func argument(ctx context.Context, t *testing.T, method string, p any) any {
 	case *net.Addr:
 		return &net.TCPAddr{}
 	case *net.Conn:
-		_, server := pipe.New("test")
+		_, server := wire.Pipe("test")
 		return server
 	case *net.Listener:
 		l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")

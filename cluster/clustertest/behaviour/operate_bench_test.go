@@ -151,7 +151,7 @@ func benchmarkPage[Query, Item any](b *testing.B, name string,
 	})
 }
 
-// startTraffic lets pairs of clients exchange messages of QoS 0 as fast as they can, until the
+// startTraffic lets pairs of clients exchange QoS 0 messages as fast as they can, until the
 // benchmark ends. It returns a function that counts the messages that were delivered.
 func startTraffic(b *testing.B, nodes []*shoal.Broker) (delivered func() uint64) {
 	b.Helper()

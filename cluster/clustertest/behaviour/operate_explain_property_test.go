@@ -17,6 +17,7 @@ import (
 
 // The test makes random situations, asks Explain, publishes, and compares with what the client gets.
 func TestExplainAgreesWithWhatHappens(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	situations := longtest.Or(t, 60, 300)
 	everywhere(t, withRules(), func(t *testing.T, w *operated) {
 		verdicts := make(map[shoal.Verdict]int)

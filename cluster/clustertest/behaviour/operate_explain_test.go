@@ -45,9 +45,9 @@ func TestExplainSubscriptions(t *testing.T) {
 		for topic, want := range map[string][2]string{
 			"plant/7/temprature":    {"plant/+/temperature", `"temperature" in the filter`},
 			"Office/a/b/c":          {"office/#", "upper and lower case"},
-			"/office/door":          {"office/#", "begins with a slash"},
+			"/office/door":          {"office/#", "starts with a slash"},
 			"plant/7/temperature/x": {"plant/+/temperature", "3 levels, and the topic 4"},
-			"$own/status":           {"+/status", `begins with "$"`},
+			"$own/status":           {"+/status", `starts with "$"`},
 		} {
 			x := w.explains(to("c", topic), "not_delivered no_matching_filter", want[1])
 			require.Equal(t, want[0], x.Nearest)

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -90,6 +91,7 @@ func TestSearch(t *testing.T) {
 }
 
 func TestClientInDetail(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	everywhere(t, withRules(shoal.WithLimits(shoal.Limits{QueuedMessages: 4, WhenFull: shoal.QueueDropNewest})), func(t *testing.T, w *operated) {
 		ctx := t.Context()
 		began := time.Now()
@@ -137,7 +139,9 @@ func TestClientInDetail(t *testing.T) {
 		}, d.Drops[0])
 		require.Equal(t, 4, d.QueueLimit)
 		require.InDelta(t, 60, d.OldestAge.Seconds(), 6)
-		require.Equal(t, &shoal.MessageInfo{TopicName: "wills", QoS: 1, Publisher: "c", Size: 4}, d.Will)
+		require.Equal(t, &shoal.MessageInfo{
+			TopicName: "wills", QoS: 1, Publisher: "c", User: "anna", Size: 4,
+		}, d.Will)
 		require.Equal(t, 30*time.Second, d.WillDelay)
 		d, err := w.node(2).Client(ctx, "c", shoal.ClientOptions{Payloads: true})
 		require.NoError(t, err)

@@ -203,7 +203,7 @@ func TestShortDeadlineStillGetsTheOtherNodes(t *testing.T) {
 	})
 }
 
-// A Cluster of the program may have none of the optional interfaces.
+// A Cluster of the application may have none of the optional interfaces.
 func TestClusterWithoutOptionalInterfaces(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -146,6 +147,7 @@ func (w *operated) crashEach() {
 }
 
 func TestDeleteConsumer(t *testing.T) {
+	longtest.Only(t, "it simulates a cluster for a long time")
 	for _, bridge := range []stuckBridge{{}, {spread: true}} {
 		t.Run(fmt.Sprint("spread=", bridge.spread), func(t *testing.T) {
 			everywhere(t, memoryOnly, func(t *testing.T, w *operated) { deleteConsumers(t, w, bridge) })

@@ -180,6 +180,7 @@ func TestRebalanceAcknowledgesWhatWasTaken(t *testing.T) {
 }
 
 func TestRebalanceBehindALoadBalancer(t *testing.T) {
+	longtest.Only(t, "it simulates a cluster for a long time")
 	turn := 0
 	for name, c := range map[string]struct {
 		next        func(int, string) int
@@ -205,6 +206,7 @@ func TestRebalanceBehindALoadBalancer(t *testing.T) {
 }
 
 func TestRebalanceEndsEarly(t *testing.T) {
+	longtest.Only(t, "it simulates a cluster for a long time")
 	for name, end := range map[string]func(*operated){
 		"it was stopped": func(w *operated) {
 			s, err := w.node(2).StopRebalance(w.t.Context())
@@ -248,7 +250,7 @@ func TestRebalanceChoosesItsClients(t *testing.T) {
 		time.Sleep(time.Second)
 		require.Contains(t, w.rebalance(shoal.RebalanceOptions{DryRun: true}).Summary, "bridges or local")
 
-		// It loses no message while it is away, so it goes first.
+		// It loses no message while it is offline, so it goes first.
 		first, second := w.connect(0, "z"), w.connect(0, "a", clean)
 		time.Sleep(time.Second)
 		w.rebalance(shoal.RebalanceOptions{Rate: 1})

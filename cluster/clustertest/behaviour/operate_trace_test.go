@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -128,6 +129,7 @@ func TestTraceAnAddress(t *testing.T) {
 }
 
 func TestTraceIsBounded(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	everywhere(t, nil, func(t *testing.T, w *operated) {
 		ctx := t.Context()
 		b := w.node(0)
@@ -168,6 +170,7 @@ func TestTraceIsBounded(t *testing.T) {
 }
 
 func TestTraceWhileANodeRestarts(t *testing.T) {
+	longtest.Only(t, "it simulates a cluster for a long time")
 	inClusters(t, func(t *testing.T, w *operated) {
 		require.Equal(t, []string{"gap", "routed after no_subscribers"},
 			steps(w.traced(shoal.TraceOptions{Filter: "#"}, func() {

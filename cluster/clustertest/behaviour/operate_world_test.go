@@ -15,8 +15,9 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
-	"github.com/shoalmq/shoal/internal/transport/pipe"
+	"github.com/shoalmq/shoal/internal/transport/wire"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/storage/memory"
 )
@@ -65,6 +66,7 @@ func everywhere(t *testing.T, options func() []shoal.Option, fn func(t *testing.
 	for name, shared := range bubble.Stores(t) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
+				longtest.Cluster(t)
 				own := options()
 				opts := []clustertest.Option{clustertest.WithBroker(func(int) []shoal.Option { return own })}
 				if shared {
@@ -138,7 +140,7 @@ func (r remote) RemoteAddr() net.Addr { return r.addr }
 
 // dial returns a client with an IP address, before its CONNECT.
 func (w *operated) dial(i int, ip string, v packets.Version) *mqtttest.Client {
-	client, server := pipe.New("test")
+	client, server := wire.Pipe("test")
 	addr := &net.TCPAddr{IP: net.ParseIP(ip), Port: 4711}
 	require.NoError(w.t, w.node(i).ServeConn(remote{server, addr}))
 	return mqtttest.New(w.t, client, v)
@@ -247,7 +249,7 @@ func project[T, U any](list []T, fn func(T) U) (out []U) {
 	return out
 }
 
-// rules refuses topics that begin with "secret", lets the user "picky" read all but "a/hidden", and
+// rules refuses topics that start with "secret", lets the user "picky" read all but "a/hidden", and
 // mounts the user "tenant".
 type rules struct{}
 

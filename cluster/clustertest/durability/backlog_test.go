@@ -243,7 +243,7 @@ func TestBacklogOfASessionThatNoLongerLasts(t *testing.T) {
 	}, tinyWindow)
 }
 
-// Guarantee 7: the backlog of an absent member goes to the one that comes, on another node.
+// Guarantee 7: the backlog of an offline member goes to the one that comes, on another node.
 func TestGroupGetsABacklogFromDisk(t *testing.T) {
 	for _, qos := range []packets.QoS{1, 2} {
 		withBacklogs(t, func(t *testing.T, c *clustertest.Cluster) {

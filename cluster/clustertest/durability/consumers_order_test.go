@@ -26,10 +26,11 @@ import (
 )
 
 // TestHandlersKeepTheOrderOfEachKeyThroughFaults lets devices publish numbered readings with QoS 2,
-// while nodes are killed, stopped and cut off, and while calls fail at random. No handler may begin
+// while nodes are killed, stopped and cut off, and while calls fail at random. No handler may start
 // with a reading before the device's last one is handled, and each must get all readings.
 func TestHandlersKeepTheOrderOfEachKeyThroughFaults(t *testing.T) {
-	for seed := range longtest.Or(t, uint64(2), 40) {
+	longtest.Only(t, "each seed takes seconds")
+	for seed := range uint64(40) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { runMeters(t, seed) })
 		})

@@ -19,7 +19,7 @@ import (
 	"github.com/shoalmq/shoal/storage/memory"
 )
 
-// lateBridge takes some time before it begins like its Bridge.
+// lateBridge takes some time before it starts like its Bridge.
 type lateBridge struct {
 	shoal.Bridge
 	delay time.Duration

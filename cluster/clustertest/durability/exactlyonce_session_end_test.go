@@ -56,7 +56,7 @@ func TestPublishersSessionEndsBeforeTheSubscribersNodeIsLost(t *testing.T) {
 	}
 }
 
-// Guarantee 5: a client begins a new session while its last QoS 2 message is on its way to another
+// Guarantee 5: a client starts a new session while its last QoS 2 message is on its way to another
 // node. Its next message has the same packet identifier, as after a restart of the client, and does
 // not arrive before the connection breaks. The client sends it again. The subscriber must get it.
 func TestFirstMessageOfANewSessionArrives(t *testing.T) {
@@ -114,7 +114,7 @@ func TestConnectElsewhereJustAfterTheSessionHasEnded(t *testing.T) {
 // Guarantee 5: the node of a publisher fails when the subscriber has the message. The publisher
 // resumes its session with a Session Expiry Interval of 0, on the successor or on another node, and
 // sends the message again. The subscriber does not get it twice. When the client has a new session,
-// its messages with the same packet identifier arrive, also if the first attempt was lost on the
+// its messages with the same packet identifier arrive, even if the first attempt was lost on the
 // way.
 func TestPublisherResumesASessionThatEndsWithTheConnection(t *testing.T) {
 	for _, at := range []string{"other", "leader"} {

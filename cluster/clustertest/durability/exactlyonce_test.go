@@ -358,7 +358,7 @@ func TestPublisherMovesWhileMessageTravels(t *testing.T) {
 
 // Guarantees 4, 5 and 7: a subscriber has completed the exchange of a QoS 2 message. Its node fails
 // before the publisher's node knows that the message was accepted. Nobody gets the message again
-// [MQTT-4.3.3-10], also if the publisher's session ends with its connection, so that no other node
+// [MQTT-4.3.3-10], even if the publisher's session ends with its connection, so that no other node
 // knows of its exchange.
 func TestSubscriberLostAfterCompletion(t *testing.T) {
 	for _, lasts := range []bool{false, true} {
@@ -436,7 +436,7 @@ func TestIdentifierUsedAgain(t *testing.T) {
 
 // A session moves with a message whose exchange with the publisher is complete. The new owner must
 // not treat that exchange as open: the publisher's next message with the same identifier is a new
-// one, also if it is repeated after the failure of a node.
+// one, even if it is repeated after the failure of a node.
 func TestIdentifierUsedAgainAfterMove(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 		r := bubble.RolesOf(t, c)

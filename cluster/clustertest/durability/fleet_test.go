@@ -36,7 +36,7 @@ func forEachDevice(step int, fn func(name string)) {
 	wg.Wait()
 }
 
-// leaveFleet leaves the sessions of absent devices on a node. Then it slows the links down, so
+// leaveFleet leaves the sessions of offline devices on a node. Then it slows the links down, so
 // that the background takes virtual time for them.
 func leaveFleet(t *testing.T, c *clustertest.Cluster, node int) {
 	t.Helper()
@@ -57,7 +57,7 @@ func sessionsOn(c *clustertest.Cluster, nodes ...int) (n int) {
 	return n
 }
 
-// awaitSessions waits until a node has begun to restore sessions, or has so many.
+// awaitSessions waits until a node has started to restore sessions, or has so many.
 func awaitSessions(t *testing.T, c *clustertest.Cluster, node, least int) {
 	t.Helper()
 	require.Eventually(t, func() bool { return sessionsOn(c, node) >= least }, time.Minute,
@@ -78,7 +78,7 @@ func expectCommands(t *testing.T, c *clustertest.Cluster, node, step int, payloa
 	})
 }
 
-// What other clients wait for in a failover does not grow with the number of absent clients.
+// What other clients wait for in a failover does not grow with the number of offline clients.
 func TestFailoverDoesNotWaitForAbsentClients(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 		r := bubble.RolesOf(t, c)

@@ -18,7 +18,7 @@ import (
 )
 
 // Guarantee 7: a member of a shared group has unacknowledged messages, and its node fails. The
-// other members get these messages, also if the session of the lost member ended with its
+// other members get these messages, even if the session of the lost member ended with its
 // connection.
 func TestGroupGetsWhatALostMemberHad(t *testing.T) {
 	for name, other := range map[string]struct {

@@ -111,7 +111,7 @@ func TestMessageThatWasRedeliveredTwiceComesOnce(t *testing.T) {
 }
 
 // Guarantee 7: a member has the lock for a QoS 2 message that was redelivered to it, and leaves
-// before the message is sent. The next member gets it, also if the node of the second one fails
+// before the message is sent. The next member gets it, even if the node of the second one fails
 // before.
 func TestMemberThatLeavesReleasesItsLocks(t *testing.T) {
 	for name, lost := range map[string]bool{"at once": false, "by the successor": true} {
@@ -248,7 +248,7 @@ func onlyTheStoreKnows(t *testing.T, publisher mqtt.ConnectOption) {
 	})
 }
 
-// Guarantee 7: a member begins a new session on its node, which fails before the replicated log has
+// Guarantee 7: a member starts a new session on its node, which fails before the replicated log has
 // that session. The deduplication records of the old session must not count for the entries of the
 // new one. The group gets a message once that its publisher repeats.
 func TestDedupRecordsOfAnEndedSessionDoNotCountForTheNext(t *testing.T) {

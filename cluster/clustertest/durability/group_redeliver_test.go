@@ -159,10 +159,10 @@ func (h *redelivery) cut() {
 	h.Heal()
 }
 
-// Guarantee 7, "Give before you withdraw": a member of a shared group leaves with messages of QoS 1
-// and 2, both sent and queued. Whichever step of redelivering them a fault interrupts, each message
-// reaches a member, those of QoS 2 exactly once. The QoS 2 message that was sent stays with its
-// member [MQTT-4.8.2-5].
+// Guarantee 7, "Give before you withdraw": a member of a shared group leaves with QoS 1 and 2
+// messages, both sent and queued. Whichever step of redelivering them a fault interrupts, each
+// message reaches a member, those of QoS 2 exactly once. The QoS 2 message that was sent stays with
+// its member [MQTT-4.8.2-5].
 func TestRedeliveryLosesNothingAtAnyStep(t *testing.T) {
 	faults := map[string]func(h *redelivery){
 		"giver is killed":    func(h *redelivery) { h.kill(h.giver) },

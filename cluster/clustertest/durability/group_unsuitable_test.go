@@ -19,7 +19,7 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// blindfold lets no client read "t/x" whose ClientID begins with "denied".
+// blindfold lets no client read "t/x" whose ClientID starts with "denied".
 type blindfold struct{ named }
 
 func (blindfold) Authorize(_ context.Context, r *shoal.AccessRequest) error {
@@ -29,7 +29,8 @@ func (blindfold) Authorize(_ context.Context, r *shoal.AccessRequest) error {
 	return nil
 }
 
-// member connects a member of a group. One whose ClientID begins with "small" takes no large packets.
+// member connects a member of a group. One whose ClientID starts with "small" takes no large
+// packets.
 func member(t *testing.T, c *clustertest.Cluster, node int, id string, qos packets.QoS,
 ) *mqtttest.Client {
 	t.Helper()

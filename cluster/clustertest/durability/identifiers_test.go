@@ -85,7 +85,7 @@ func (r *receiver) until(n int) {
 	}
 }
 
-// rest handles the remaining packets, and returns all payloads that begin with prefix.
+// rest handles the remaining packets, and returns all payloads that start with prefix.
 func (r *receiver) rest(prefix string) []string {
 	for more := true; more; {
 		more = r.step()

@@ -16,7 +16,7 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// Each queue is full, and a part of it has just expired. That part, and no more, is room for new
+// Each queue is full, and a part of it has just expired. That part, and no more, is space for new
 // messages [MQTT-3.3.2-5].
 func TestExpiredMessagesLeaveTheirRoom(t *testing.T) {
 	const limit = 100
@@ -171,7 +171,8 @@ func TestMemberReturnsDuringARedelivery(t *testing.T) {
 	})
 }
 
-// The end of the absent member's queue is still in memory when another member subscribes.
+// The end of the offline member's queue is still in memory when another member
+// subscribes.
 func TestBacklogOfAMemberIsPassedOnInOrder(t *testing.T) {
 	for _, qos := range []packets.QoS{1, 2} {
 		t.Run(fmt.Sprint("QoS", qos), func(t *testing.T) {

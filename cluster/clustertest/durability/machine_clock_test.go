@@ -207,7 +207,7 @@ func TestClockIsWrongAtQuickRestart(t *testing.T) {
 	}
 }
 
-// Nodes that could not reach the others, and have begun with their own time, take on the time of
+// Nodes that could not reach the others, and have started with their own time, take on the time of
 // the others when they meet.
 func TestClocksMeet(t *testing.T) {
 	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
@@ -260,7 +260,7 @@ func TestClockIsWrongWhenAllRestart(t *testing.T) {
 	}
 }
 
-// All nodes have lost their data, and the new cluster begins with the sessions of the shared store.
+// All nodes have lost their data, and the new cluster starts with the sessions of the shared store.
 // None of them has expired, even if the clock of the node that creates the cluster is ahead.
 func TestClockIsAheadInANewClusterWithAnOldStore(t *testing.T) {
 	for _, wrong := range longtest.Some(t, 1, []int{0, 1, 2}) {
@@ -285,8 +285,8 @@ func TestClockIsAheadInANewClusterWithAnOldStore(t *testing.T) {
 	}
 }
 
-// All machines start with a wrong clock, which is then corrected. Sessions expire in time, also after
-// a restart of all nodes, and users see the corrected time.
+// All machines start with a wrong clock, which is then corrected. Sessions expire in time, even
+// after a restart of all nodes, and users see the corrected time.
 func TestClocksAreCorrected(t *testing.T) {
 	for _, off := range []time.Duration{-2 * time.Hour, 2 * time.Hour} {
 		for name, store := range map[string]clustertest.Option{

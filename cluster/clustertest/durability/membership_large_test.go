@@ -18,7 +18,7 @@ import (
 )
 
 // The largest permitted message can be replicated together with others. The CONNACK contains the
-// limit [MQTT-3.2.2-15]. Larger messages are refused, also those of the program.
+// limit [MQTT-3.2.2-15]. Larger messages are refused, including those of the application.
 func TestLargestMessage(t *testing.T) {
 	longtest.Only(t, "several copies of 58 MiB")
 	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {

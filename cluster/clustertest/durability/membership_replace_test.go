@@ -112,7 +112,7 @@ func TestReplacedVoterComesBack(t *testing.T) {
 	}, clustertest.WithDisk())
 }
 
-// Two nodes are added to three, and stop or leave for good. In both cases, the cluster then
+// Two nodes are added to three, and stop or leave permanently. In both cases, the cluster then
 // survives the loss of one of the first three.
 func TestGrowAndShrink(t *testing.T) {
 	for _, forGood := range []bool{false, true} {

@@ -55,7 +55,7 @@ func TestFromThreeNodesToOne(t *testing.T) {
 	}
 }
 
-// These are the steps of "A majority is lost for good" in docs/operations.md.
+// These are the steps of "A majority is lost permanently" in docs/operations.md.
 func TestMajorityIsLostForGood(t *testing.T) {
 	for _, tt := range []struct {
 		name     string

@@ -58,7 +58,7 @@ func (s *steady) exchange(p packets.Packet) packets.Packet {
 	return answer
 }
 
-// publish reports whether a message of QoS 1 was acknowledged.
+// publish reports whether a QoS 1 message was acknowledged.
 func (s *steady) publish(topic, payload string) bool {
 	s.id = s.id%60000 + 1
 	ack, ok := s.exchange(&packets.Publish{

@@ -27,8 +27,8 @@ func (withholdSeven) InterceptDeliver(_ context.Context, e *shoal.DeliverEvent) 
 	return nil
 }
 
-// Messages of QoS 0 wait for an absent client like others: beyond its memory, through the failure
-// of its node and a move, and in their order. They come with QoS 0, and only once.
+// QoS 0 messages wait for an offline client like others: beyond its memory, through the failure of
+// its node and a move, and in their order. They come with QoS 0, and only once.
 func TestQueuedQoS0(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 		leaveSubscribed(t, c, 0, "sub", 1, "t")

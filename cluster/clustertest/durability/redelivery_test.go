@@ -78,7 +78,7 @@ func TestDupAfterNodeLoss(t *testing.T) {
 }
 
 // [MQTT-3.3.1-1]: the failed node gave a QoS 1 message to its client and could tell nobody. When
-// the publisher sends the message again, it comes with DUP, also if the successor of the session
+// the publisher sends the message again, it comes with DUP, even if the successor of the session
 // failed in the meantime, and if no other message has ever been in the session's queue.
 func TestDupAfterChainOfLosses(t *testing.T) {
 	bubble.BothOf(t, 5, func(t *testing.T, c *clustertest.Cluster) {

@@ -55,7 +55,7 @@ func connectSlowly(t *testing.T, c *clustertest.Cluster, r bubble.Roles, prepare
 	return refused
 }
 
-// A client does not know of a session that its refused CONNECT would have begun [MQTT-3.2.2-4].
+// A client does not know of a session that its refused CONNECT would have started [MQTT-3.2.2-4].
 func TestRefusedFirstConnectLeavesNoSession(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 		r := bubble.RolesOf(t, c)
@@ -67,7 +67,7 @@ func TestRefusedFirstConnectLeavesNoSession(t *testing.T) {
 	}, clustertest.WithBroker(impatientWithUsers))
 }
 
-// The ClientID is free for other users when its session has ended, also after a refused CONNECT.
+// The ClientID is free for other users when its session has ended, even after a refused CONNECT.
 // Until then the session stays as it is.
 func TestRefusedConnectDoesNotReserveTheClientID(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {

@@ -92,7 +92,7 @@ type withoutAnn struct{ named }
 
 func (withoutAnn) UserExists(_ context.Context, name string) (bool, error) { return name != "ann", nil }
 
-// The session of a deleted user ends for good, wherever it is stored.
+// The session of a deleted user ends permanently, wherever it is stored.
 func TestSessionOfADeletedUserIsReplaced(t *testing.T) {
 	as := func(name string) mqtt.ConnectOption {
 		return func(p *packets.Connect) { p.UserName = packets.Some(name) }

@@ -74,7 +74,7 @@ func promptly(t *testing.T, fn func()) {
 }
 
 // A shard or a slot that fails concerns its sessions and their publishers. All else goes on at full
-// speed, from the first moment, also if both kinds of messages share the link between two nodes.
+// speed, from the first moment, even if both kinds of messages share the link between two nodes.
 func TestFailingShardConcernsOnlyItsSessions(t *testing.T) {
 	for name, fault := range longtest.SomeOf(t, 1, map[string]struct {
 		begin func(l *shards.Layout)

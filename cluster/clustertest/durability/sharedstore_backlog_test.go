@@ -23,8 +23,7 @@ import (
 
 const backlogLen = 100
 
-// pagedCluster has a paged shared store, in which the absent client "sub" has a session on
-// node 0.
+// pagedCluster has a paged shared store, in which the offline client "sub" has a session on node 0.
 type pagedCluster struct {
 	*clustertest.Cluster
 	t          *testing.T
@@ -184,8 +183,8 @@ func TestRestartOfAllNodesReadsNoBacklog(t *testing.T) {
 	}, clustertest.WithDisk())
 }
 
-// A store that restarts without its last writes loses nothing of a backlog, also if it is away for
-// long: these entries are still in memory.
+// A store that restarts without its last writes loses nothing of a backlog, even if it is offline
+// for long: these entries are still in memory.
 func TestBacklogSurvivesTheLossOfTheLastWrites(t *testing.T) {
 	withBacklog(t, 0, func(t *testing.T, b *pagedCluster) {
 		b.publish(1, backlogLen)

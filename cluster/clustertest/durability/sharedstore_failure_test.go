@@ -435,7 +435,7 @@ func receiveUntil(t *testing.T, c *mqtttest.Client, last string) {
 	}
 }
 
-// The store loses its data. The nodes also write the retained messages again whose topics begin
+// The store loses its data. The nodes also write the retained messages again whose topics start
 // with '$', which the filter "#" does not match.
 func TestStoreGetsAllRetainedMessagesAgain(t *testing.T) {
 	withStore(t, func(t *testing.T, c *clustertest.Cluster, s *clustertest.SharedStorage) {

@@ -46,7 +46,7 @@ func leaveSession(t *testing.T, c *clustertest.Cluster) {
 	sub.Disconnect()
 }
 
-// A second cluster waits while the first one lives, whatever happens to the store, and begins at
+// A second cluster waits while the first one lives, whatever happens to the store, and starts at
 // once when that has stopped.
 func TestSecondClusterWaitsForTheLease(t *testing.T) {
 	for _, disposable := range []bool{false, true} {
@@ -99,7 +99,7 @@ func TestSupersededClusterStops(t *testing.T) {
 	})
 }
 
-// A cluster that could not renew its lease finds that another one has begun.
+// A cluster that could not renew its lease finds that another one has started.
 func TestClusterThatMissedItsRenewalsStops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clustertest.NewSharedStorage()
@@ -117,7 +117,7 @@ func TestClusterThatMissedItsRenewalsStops(t *testing.T) {
 	})
 }
 
-// Nodes that try to begin at the same moment, over slow links, get one generation in all.
+// Nodes that try to start at the same moment, over slow links, get one generation in all.
 func TestOneOfManyAcquiresTheLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for range 200 {

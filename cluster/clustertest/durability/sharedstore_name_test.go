@@ -89,7 +89,7 @@ func TestClusterGetsItsNameWhileItRuns(t *testing.T) {
 	}
 }
 
-// Without a name, only the secret shows that a cluster begins with the data of another one.
+// Without a name, only the secret shows that a cluster starts with the data of another one.
 func TestFounderWithAnotherSecretWarns(t *testing.T) {
 	const (
 		first  = "7c1f0b9e44a2d8356be09f17c3a5d2e86041fb97aa3c5d10e2748b6f9c03d5e1"

@@ -16,7 +16,7 @@ import (
 	"github.com/shoalmq/shoal/cluster"
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
-	"github.com/shoalmq/shoal/internal/base/isolation"
+	"github.com/shoalmq/shoal/internal/store/kv"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/replicatest"
 	"github.com/shoalmq/shoal/packets"
@@ -92,7 +92,7 @@ var storeHistories = map[string]storeHistory{
 	},
 }
 
-// newcomers are the ways in which a node begins that has the store to itself. Each function gets a
+// newcomers are the ways in which a node starts that has the store to itself. Each function gets a
 // node that has not run yet, and returns when that serves.
 var newcomers = map[string]func(c *clustertest.Cluster, node int){
 	"plain": (*clustertest.Cluster).Restart,
@@ -166,7 +166,7 @@ func outlastStranger(t *testing.T, history storeHistory, begin func(*clustertest
 	requireAcknowledged(t, c, 0, "lost", "later")
 }
 
-// A cluster keeps its age, although each of its nodes has been replaced since the stranger began.
+// A cluster keeps its age, although each of its nodes has been replaced since the stranger started.
 func TestClusterKeepsItsAgeThroughARoll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clustertest.NewSharedStorage()
@@ -300,7 +300,7 @@ func TestMajorityWinsAPartitionOfTheStore(t *testing.T) {
 		founds       bool
 	}{
 		"minority on the old primary": {[]string{"c01"}, 25 * time.Second, false},
-		"for a long time":             {[]string{"c01"}, isolation.Limit + 5*time.Second, true},
+		"for a long time":             {[]string{"c01"}, kv.IsolationLimit + 5*time.Second, true},
 		"majority on the old primary": {[]string{"c02", "c03"}, 25 * time.Second, true},
 	} {
 		t.Run(name, func(t *testing.T) {

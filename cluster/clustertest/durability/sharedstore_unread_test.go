@@ -23,7 +23,7 @@ import (
 // everyTenth selects enough devices for all successors, and for more than their first round.
 const everyTenth = 10
 
-// leaveDevices leaves the sessions of absent devices on a node. Each has the message "before".
+// leaveDevices leaves the sessions of offline devices on a node. Each has the message "before".
 func leaveDevices(t *testing.T, c *clustertest.Cluster, node int) {
 	t.Helper()
 	forEachDevice(everyTenth, func(name string) {

@@ -56,7 +56,7 @@ func atEveryStep(t *testing.T, run func(t *testing.T, step int) (ended bool)) {
 	require.False(t, all, "the operation does not end")
 }
 
-// awaitStep waits until an operation that has just begun is in the middle of a step.
+// awaitStep waits until an operation that has just started is in the middle of a step.
 func awaitStep(step int) { time.Sleep(time.Duration(step)*hop + hop/2) }
 
 // way is the way of a broker to its store.

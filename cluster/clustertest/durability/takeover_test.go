@@ -103,7 +103,7 @@ func TestNodeIsLostWhileASessionMoves(t *testing.T) {
 func TestSessionMovesWithWhatTheStoreLacks(t *testing.T) {
 	withStore(t, func(t *testing.T, c *clustertest.Cluster, s *clustertest.SharedStorage) {
 		// A node takes such a session only if it has just written to the store. Its first write
-		// comes a moment after it has begun to serve.
+		// comes a moment after it has started to serve.
 		time.Sleep(time.Second)
 		sub := mqtt.Connect(t, c, 0, "sub", mqtt.Expiry(600))
 		sub.Subscribe(2, "t")

@@ -167,10 +167,8 @@ func (h *Host) reach(ctx context.Context, ip netip.Addr) (*Host, error) {
 			}
 			return peer, nil
 		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return nil, ctx.Err()
+		if err := syncx.Await(ctx, changed); err != nil {
+			return nil, err
 		}
 	}
 }

@@ -199,9 +199,9 @@ func (n *Network) SetLoss(share float64) {
 	n.loss = share
 }
 
-// SetLinkLoss sets the share of the data (0 to 1) that is lost between two hosts in one
-// direction. Packets are lost for good. Lost data of streams is sent again, as in TCP, after
-// 200 ms and then after twice the time of the previous attempt. The data behind it waits.
+// SetLinkLoss sets the share of the data (0 to 1) that is lost between two hosts in one direction.
+// Packets are lost permanently. Lost data of streams is sent again, as in TCP, after 200 ms and
+// then after twice the time of the previous attempt. The data behind it waits.
 func (n *Network) SetLinkLoss(from, to string, share float64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -146,7 +146,7 @@ func (h *half) over() bool {
 	return h.known
 }
 
-// write writes as much as there is room for. If it writes nothing and returns no error, the caller
+// write writes as much as there is space for. If it writes nothing and returns no error, the caller
 // must wait for changed.
 func (h *half) write(b []byte) (n int, changed <-chan struct{}, err error) {
 	_, delay, _ := h.from.net.state(h.from.name, h.to.name)

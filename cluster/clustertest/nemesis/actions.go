@@ -89,7 +89,7 @@ func (c *client) unsubscribe(l *link) {
 	l.send(p)
 }
 
-// move ends a connection in one of several ways; or begins another one beside it.
+// move ends a connection in one of several ways; or starts another one beside it.
 func (c *client) move(ctx context.Context, l *link) *link {
 	switch n := c.rng.IntN(10); {
 	case n < 4:

@@ -210,7 +210,7 @@ var mendedSeeds = map[string][]uint64{
 	"TestChaosOfFive": {1798846538554144}, // gap dup-after-resend, for a new message
 }
 
-// TestNewSeeds tries the runs in turn with new seeds, for CHAOS_TIME in total. It begins no run for
+// TestNewSeeds tries the runs in turn with new seeds, for CHAOS_TIME in total. It starts no run for
 // which the remaining time would not have been enough so far. With CHAOS_TOPOLOGY it tries only the
 // runs whose names contain that word, such as witness.
 func TestNewSeeds(t *testing.T) {

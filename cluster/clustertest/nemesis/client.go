@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/cluster/history"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/presence"
 )
@@ -300,10 +301,7 @@ func (c *client) handle(l *link, p packets.Packet) {
 	case *packets.UnsubAck:
 		delete(c.dropped, p.PacketID)
 	case *packets.PingResp:
-		select {
-		case l.pong <- struct{}{}:
-		default:
-		}
+		syncx.Notify(l.pong)
 	}
 }
 

@@ -18,7 +18,7 @@ import (
 // in the background.
 const devicesPerNode = 400
 
-// hasFleet reports whether a run has absent devices. The checker of presence would not know them.
+// hasFleet reports whether a run has offline devices. The checker of presence would not know them.
 func (h topology) hasFleet(seed uint64) bool { return !h.hasPresence(seed) }
 
 // servers returns the nodes that serve clients. witness is the number of that node, or -1.
@@ -31,8 +31,8 @@ func servers(c *clustertest.Cluster, witness int) (list []int) {
 	return list
 }
 
-// leaveFleet creates the sessions of absent devices, each with a message. After the run, check sends
-// them another one, and lets some return.
+// leaveFleet creates the sessions of offline devices, each with a message. After the run, check
+// sends them another one, and lets some return.
 func leaveFleet(t *testing.T, c *clustertest.Cluster, witness int) (check func()) {
 	t.Helper()
 	devices := devicesPerNode * len(servers(c, witness))

@@ -9,6 +9,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/history"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -129,10 +130,7 @@ func (l *link) send(p packets.Packet) {
 	}
 	l.rec.Sent(p)
 	l.out = b
-	select {
-	case l.wake <- struct{}{}:
-	default:
-	}
+	syncx.Notify(l.wake)
 }
 
 func (l *link) answer(p packets.Packet) {
@@ -176,11 +174,4 @@ func (l *link) leave(code packets.ReasonCode) {
 	}
 }
 
-func (l *link) over() bool {
-	select {
-	case <-l.done:
-		return true
-	default:
-		return false
-	}
-}
+func (l *link) over() bool { return syncx.IsClosed(l.done) }

@@ -1,6 +1,7 @@
 package nemesis
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -13,7 +14,7 @@ import (
 
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/history"
-	"github.com/shoalmq/shoal/internal/base/disposable"
+	"github.com/shoalmq/shoal/internal/base/clusterapi"
 )
 
 // Options say what is done. The zero value is a run of seed 0 without faults.
@@ -51,7 +52,7 @@ type Options struct {
 	Store *clustertest.SharedStorage
 
 	tamper tamper
-	// onTarget is called before the work begins. It may be nil.
+	// onTarget is called before the work starts. It may be nil.
 	onTarget func(*simulated)
 	// beforeSettling ends other work, whose entries in the log could hide a standstill.
 	beforeSettling func()
@@ -73,7 +74,7 @@ func Run(t testing.TB, c *clustertest.Cluster, o Options) history.History {
 	editors := startEditors(t, target, o.Seed)
 	defer editors.end()
 	o.beforeSettling = editors.end
-	if cl := c.Node(0).Cluster(); o.Store != nil && cl != nil && disposable.Of(cl) != nil {
+	if cl := c.Node(0).Cluster(); o.Store != nil && cl != nil && clusterapi.StatelessLogOf(cl) != nil {
 		target.reader = o.Store.Storage("nemesis")
 		o.watch = target.watchMajority
 	}
@@ -111,9 +112,7 @@ func RunOn(t testing.TB, c Target, o Options) history.History {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	if o.Lasts == 0 {
-		o.Lasts = 20 * time.Second
-	}
+	o.Lasts = cmp.Or(o.Lasts, 20*time.Second)
 	if o.Pace == 0 {
 		o.Pace = paceOf(t, os.Getenv("CHAOS_PACE"))
 	}

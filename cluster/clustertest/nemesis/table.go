@@ -13,8 +13,8 @@ import (
 )
 
 // editors increase a counter in a table through all nodes, each time on the condition of the
-// version that they have read. No read may miss an increase that was confirmed before it began, and
-// no two confirmed increases may have the same result.
+// version that they have read. No read may miss an increase that was confirmed before it started,
+// and no two confirmed increases may have the same result.
 type editors struct {
 	t       testing.TB
 	cluster *simulated

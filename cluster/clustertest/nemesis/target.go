@@ -25,7 +25,7 @@ type Target interface {
 	Pause(node int)
 	Resume(node int)
 	// Partition cuts the links between nodes of different groups, Cut that from one node to
-	// another. Heal mends all.
+	// another. Heal fixes all.
 	Partition(groups ...[]int)
 	Cut(from, to int)
 	Heal()

@@ -88,7 +88,7 @@ func (h topology) options(seed uint64) (opts []clustertest.Option, store *cluste
 			c.SnapshotBytes = nemesis.SnapshotBytes(seed)
 			c.Disposable = h.disposable
 			if h.nodes > 1 && !h.disposable {
-				// A node with Bootstrap that has lost its data and is cut off would begin another
+				// A node with Bootstrap that has lost its data and is cut off would start another
 				// cluster.
 				c.Bootstrap = false
 				c.ExpectNodes = h.nodes

@@ -1,6 +1,7 @@
 package nemesis
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"hash/fnv"
@@ -101,13 +102,9 @@ func (w *workload) populate() {
 		return append(list, topic{"r/one", 1, true}, topic{"r/two", 2, true})
 	}
 	add := func(id string, like profile) {
-		if like.think == 0 {
-			like.think = 200 * time.Millisecond
-		}
+		like.think = cmp.Or(like.think, 200*time.Millisecond)
 		like.think = time.Duration(float64(like.think) * w.pace)
-		if like.pause == 0 {
-			like.pause = 500 * time.Millisecond
-		}
+		like.pause = cmp.Or(like.pause, 500*time.Millisecond)
 		w.clients = append(w.clients, w.newClient(id, like))
 	}
 	// Publishers. Two do not wait for long: they connect elsewhere and send again.
@@ -207,7 +204,7 @@ func (w *workload) populate() {
 	})
 }
 
-// start begins the work. It returns when all clients have connected and subscribed.
+// start starts the work. It returns when all clients have connected and subscribed.
 func (w *workload) start(ctx context.Context) error {
 	ctx, w.stop = context.WithCancel(ctx)
 	others := w.clients

@@ -5,14 +5,14 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
-	"github.com/shoalmq/shoal/cluster/internal/nodecodec"
+	"github.com/shoalmq/shoal/cluster/internal/format"
 )
 
 // delegate is the interface through which memberlist calls a Gossip. Its methods are called with
 // memberlist's locks held.
 type delegate Gossip
 
-func (d *delegate) NodeMeta(int) []byte { return nodecodec.Append(nil, d.cfg.Describe()) }
+func (d *delegate) NodeMeta(int) []byte { return format.AppendNode(nil, d.cfg.Describe()) }
 
 func (d *delegate) NotifyMsg([]byte) {}
 

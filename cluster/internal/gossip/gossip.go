@@ -16,8 +16,8 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/cluster/internal/format"
 	"github.com/shoalmq/shoal/cluster/internal/network"
-	"github.com/shoalmq/shoal/cluster/internal/nodecodec"
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/guard"
 	"github.com/shoalmq/shoal/internal/base/syncx"
@@ -111,7 +111,7 @@ func New(cfg Config) *Gossip {
 
 // CheckMeta returns an error if the description of a node is too large for gossip.
 func CheckMeta(n shoal.Node) error {
-	if size := len(nodecodec.Append(nil, n)); size > MaxMeta {
+	if size := len(format.AppendNode(nil, n)); size > MaxMeta {
 		return fmt.Errorf("name, server reference and attributes of node %s take %d bytes; gossip carries %d", n.Name, size, MaxMeta)
 	}
 	return nil
@@ -123,7 +123,7 @@ func (g *Gossip) Listen() (string, error) {
 	defer g.mu.Unlock()
 	if g.transport == nil {
 		guarded := network.Guard(g.cfg.Network, g.cfg.Logger)
-		t, err := listen(guarded, g.cfg.IP, g.cfg.Port, g.cfg.AdvertiseIP,
+		t, err := newTransport(guarded, g.cfg.IP, g.cfg.Port, g.cfg.AdvertiseIP,
 			g.cfg.AdvertisePort)
 		if err != nil {
 			return "", fmt.Errorf("listen for gossip: %w", err)
@@ -159,7 +159,7 @@ func (g *Gossip) Announce() {
 	g.mu.Unlock()
 	if m != nil {
 		// The description is sent in any case. The timeout only limits how long this call waits,
-		// which would be for ever if this node is leaving.
+		// which would be forever if this node is leaving.
 		_ = m.UpdateNode(time.Nanosecond)
 	}
 	g.notify()
@@ -226,7 +226,7 @@ func (g *Gossip) start(self shoal.Node) (*memberlist.Memberlist, error) {
 	g.transport.start()
 	m, err := memberlist.Create(c)
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("gossip cannot begin: %w", err), g.transport.Shutdown())
+		return nil, errors.Join(fmt.Errorf("gossip cannot start: %w", err), g.transport.Shutdown())
 	}
 	g.members = m
 	return m, nil
@@ -271,7 +271,7 @@ func (g *Gossip) live() []shoal.Node {
 	latest := map[place]shoal.Node{{self.Name, own}: self}
 	for member, info := range g.memberInfos() {
 		r := codec.NewReader(info.meta)
-		n := nodecodec.Read(r)
+		n := format.ReadNode(r)
 		if err := r.Err(); err != nil {
 			g.logUnreadable(member, err)
 			continue

@@ -52,7 +52,7 @@ func TestAnnounceWhileLeaving(t *testing.T) {
 }
 
 // An IPv6 address may be written in several ways. A node must find the member at each, or it would
-// contact that member twice a second for ever, and report that it is missing.
+// contact that member twice a second forever, and report that it is missing.
 func TestMemberIsFoundHoweverItsAddressIsWritten(t *testing.T) {
 	g := New(Config{
 		Join:   []string{"[2001:DB8::0A]:7946", "[2001:db8:0:0::a]:7946", "10.0.0.1:7946"},

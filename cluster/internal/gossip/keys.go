@@ -5,13 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"log/slog"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/hashicorp/memberlist"
 
-	"github.com/shoalmq/shoal/cluster/internal/logbridge"
 	"github.com/shoalmq/shoal/internal/base/setting"
 )
 
@@ -77,7 +77,8 @@ type memberlistLog struct {
 }
 
 func newMemberlistLog(g *Gossip) *log.Logger {
-	return log.New(&memberlistLog{g: g, cfg: g.cfg, next: logbridge.Std(g.cfg.Logger)}, "", 0)
+	debug := slog.NewLogLogger(g.cfg.Logger.Handler(), slog.LevelDebug)
+	return log.New(&memberlistLog{g: g, cfg: g.cfg, next: debug}, "", 0)
 }
 
 func (c *memberlistLog) Write(p []byte) (int, error) {

@@ -14,7 +14,8 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"github.com/shoalmq/shoal/cluster/internal/network"
-	"github.com/shoalmq/shoal/internal/transport/pending"
+	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/transport/listen"
 )
 
 const (
@@ -29,7 +30,7 @@ type transport struct {
 	net       network.Network
 	packets   net.PacketConn
 	streams   net.Listener
-	limit     pending.Limit // of the accepted streams, each of which has one short exchange
+	limit     listen.Pending // of the accepted streams, each of which has one short exchange
 	advertise netip.AddrPort
 	packetCh  chan *memberlist.Packet
 	streamCh  chan net.Conn
@@ -43,8 +44,8 @@ type transport struct {
 	contacted atomic.Bool // a packet or a stream has arrived
 }
 
-// listen binds the same port for packets and streams.
-func listen(nw network.Network, ip string, port int, advertiseIP string,
+// newTransport binds the same port for packets and streams.
+func newTransport(nw network.Network, ip string, port int, advertiseIP string,
 	advertisePort int,
 ) (*transport, error) {
 	var errs error
@@ -91,7 +92,7 @@ func listen(nw network.Network, ip string, port int, advertiseIP string,
 	return nil, errs
 }
 
-// start begins to read.
+// start starts to read.
 func (t *transport) start() {
 	t.startedAt = time.Now()
 	t.wg.Go(t.readPackets)
@@ -145,7 +146,7 @@ func (t *transport) acceptStreams() {
 // stream is an accepted connection, which counts until it is closed.
 type stream struct {
 	net.Conn
-	limit *pending.Limit
+	limit *listen.Pending
 }
 
 func (s stream) Close() error {
@@ -158,12 +159,7 @@ func (t *transport) pauseAfter(err error) bool {
 	if errors.Is(err, net.ErrClosed) {
 		return false
 	}
-	select {
-	case <-time.After(100 * time.Millisecond):
-		return true
-	case <-t.ctx.Done():
-		return false
-	}
+	return syncx.Sleep(t.ctx, 100*time.Millisecond)
 }
 
 // FinalAdvertiseAddr implements memberlist.Transport.
@@ -211,13 +207,13 @@ func (t *transport) Shutdown() error {
 // lastMessageType is the highest first byte of a message of memberlist that has no label.
 const lastMessageType = 13
 
-// isGossip reports whether data may be the beginning of a message of memberlist, and is not that of
+// isGossip reports whether data may be the start of a message of memberlist, and is not that of
 // MQTT, HTTP or TLS. memberlist would take those for gossip with a wrong key.
 func isGossip(data []byte) bool { return len(data) > 0 && data[0] <= lastMessageType }
 
 var errNoGossip = errors.New("the other side speaks another protocol")
 
-// checkedStream is a connection that fails if the other side does not begin with gossip.
+// checkedStream is a connection that fails if the other side does not start with gossip.
 type checkedStream struct {
 	net.Conn
 	begun bool

@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -118,10 +119,7 @@ func (v service) Call(ctx context.Context, req *peerpb.CallRequest) (*peerpb.Cal
 		return nil, status.FromContextError(cause).Err()
 	}
 	if err != nil {
-		text := err.Error()
-		if text == "" {
-			text = "the handler gave no reason"
-		}
+		text := cmp.Or(err.Error(), "the handler gave no reason")
 		return &peerpb.CallResponse{Error: text}, nil
 	}
 	return &peerpb.CallResponse{Body: body}, nil

@@ -10,7 +10,7 @@ const (
 	// connectTimeout limits an attempt to connect to another node, with TLS and the first frames of
 	// HTTP/2. Over a link with a longer round-trip time than a few seconds, nodes cannot connect.
 	connectTimeout = 10 * time.Second
-	// redialAfter is how long an attempt may take until a further one begins beside it.
+	// redialAfter is how long an attempt may take until a further one starts beside it.
 	redialAfter = 2 * time.Second
 )
 
@@ -58,7 +58,7 @@ func (a *attempts) end() {
 	}
 }
 
-// dialWithRetries connects to addr. While that takes long, it begins new attempts, and returns the
+// dialWithRetries connects to addr. While that takes long, it starts new attempts, and returns the
 // first connection. A slow link needs one attempt that lasts. An interrupted link needs a new
 // attempt when it works again, because the system repeats the first packet of an old one less and
 // less often.

@@ -23,7 +23,7 @@
 // the cluster itself (renewals of leases, proposals, and the tunnels of raft). So a large batch
 // does not cost a node its lease. Both reconnect after 50 ms to 1 s. An idle connection is healthy,
 // and keep-alive pings detect a dead one. After ten minutes without a call or a link, a connection
-// is closed until the next call, so that nodes that are gone are not called for ever.
+// is closed until the next call, so that nodes that are gone are not called forever.
 //
 // If a node cannot be reached directly for three seconds, another node relays the connection for
 // the broker until it can (relay.go).

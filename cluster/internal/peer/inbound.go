@@ -30,7 +30,7 @@ type inbound struct {
 	replace chan struct{} // closed to end the newest stream
 	epoch   *epoch
 	// previous is the last epoch of another process with the node's name. A process that was
-	// replaced may be back, and both then connect in turns. Without previous, each turn would begin
+	// replaced may be back, and both then connect in turns. Without previous, each turn would start
 	// an epoch, and batches that wait for acceptance would be received again.
 	previous *epoch
 }
@@ -131,7 +131,7 @@ type stream struct {
 	replaced <-chan struct{} // closed when the node has begun a newer stream
 }
 
-// enter finds or begins the sequence in a Hello, and ends the node's previous stream.
+// enter finds or starts the sequence in a Hello, and ends the node's previous stream.
 func (in *inbound) enter(h *peerpb.Hello) (stream, error) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -140,10 +140,10 @@ func (in *inbound) enter(h *peerpb.Hello) (stream, error) {
 		e, before = before, e
 	}
 	if e != nil && e.boot == h.Boot && h.Link < e.link {
-		return stream{}, status.Error(codes.Aborted, "a later link has begun")
+		return stream{}, status.Error(codes.Aborted, "a later link has started")
 	}
 	if h.First == 0 {
-		return stream{}, status.Error(codes.InvalidArgument, "sequence numbers begin at 1")
+		return stream{}, status.Error(codes.InvalidArgument, "sequence numbers start at 1")
 	}
 	if e == nil || e.boot != h.Boot || e.link != h.Link {
 		e = &epoch{
@@ -228,12 +228,7 @@ const maxPending = 4096
 func (e *epoch) sendAcks(ctx context.Context,
 	s grpc.BidiStreamingServer[peerpb.Frame, peerpb.Ack], stream uint64,
 ) {
-	for {
-		select {
-		case <-e.wake:
-		case <-ctx.Done():
-			return
-		}
+	for syncx.Await(ctx, e.wake) == nil {
 		runtime.Gosched() // the next batches may be accepted meanwhile
 		ack := e.ack(stream)
 		if ack == nil || s.Send(ack) != nil {

@@ -86,10 +86,7 @@ func (l *link) run() {
 			l.unreachableTimer.Reset(logUnreachableAfter)
 		}
 		l.remote.mesh.cfg.Logger.Debug("link interrupted", "node", l.remote.name, "error", err)
-		select {
-		case <-time.After(pause):
-		case <-l.ctx.Done():
-		}
+		syncx.Sleep(l.ctx, pause)
 		pause = min(2*pause, backoffMax)
 	}
 	var fail func()
@@ -297,7 +294,7 @@ func (l *link) acknowledge(ack *peerpb.Ack) ([]item, error) {
 	for _, it := range items {
 		l.inFlight -= len(it.batch)
 	}
-	// The next growth of the slice releases the front of the array. An empty queue begins with a
+	// The next growth of the slice releases the front of the array. An empty queue starts with a
 	// new one.
 	l.items = l.items[rest:]
 	if len(l.items) == 0 {
@@ -311,7 +308,7 @@ func (l *link) acknowledge(ack *peerpb.Ack) ([]item, error) {
 }
 
 // keepPending returns those of the first n items that are not pending, and moves the pending ones
-// to the end of these n, where they begin at rest. The caller holds l.mu.
+// to the end of these n, where they start at rest. The caller holds l.mu.
 func (l *link) keepPending(n int, pending []uint64) (finished []item, rest int) {
 	rest = n
 	for i := n - 1; i >= 0; i-- {

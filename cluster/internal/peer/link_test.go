@@ -99,8 +99,7 @@ func TestBatchesFinishInAnyOrder(t *testing.T) {
 							results[number] = err
 						}))
 					}
-					time.Sleep(time.Duration(rng.IntN(3)) * time.Second)
-					synctest.Wait()
+					synctest.Sleep(time.Duration(rng.IntN(3)) * time.Second)
 					r.answer(false)
 					if rng.IntN(3) == 0 {
 						net.ResetStreams("a", "b")

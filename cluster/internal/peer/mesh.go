@@ -18,7 +18,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/cluster/internal/level"
+	"github.com/shoalmq/shoal/cluster/internal/format"
 	"github.com/shoalmq/shoal/cluster/internal/peer/peerpb"
 )
 
@@ -50,10 +50,10 @@ type Config struct {
 	Dial     func(ctx context.Context, addr string) (net.Conn, error)
 	Handler  Handler
 	Logger   *slog.Logger
-	// Levels are the levels that this node supports; see package level. Default: those of this
+	// Levels are the levels that this node supports; see package format. Default: those of this
 	// program. The two ends of a link use the latest level that both support. Level returns the
 	// level of the cluster, which calls use. Default: the oldest level.
-	Levels level.Range
+	Levels format.Levels
 	Level  func() int
 	// ServerCredentials and ClientCredentials protect the connections. nil means plain text.
 	ServerCredentials, ClientCredentials credentials.TransportCredentials
@@ -85,8 +85,8 @@ func New(cfg Config) *Mesh {
 	if cfg.ClientCredentials == nil {
 		cfg.ClientCredentials = insecure.NewCredentials()
 	}
-	if cfg.Levels == (level.Range{}) {
-		cfg.Levels = level.Own()
+	if cfg.Levels == (format.Levels{}) {
+		cfg.Levels = format.OwnLevels()
 	}
 	if cfg.Level == nil {
 		cfg.Level = func() int { return cfg.Levels.Oldest }
@@ -105,7 +105,7 @@ func New(cfg Config) *Mesh {
 	}
 }
 
-// Start begins to accept connections.
+// Start starts to accept connections.
 func (m *Mesh) Start() {
 	m.server = grpc.NewServer(
 		grpc.Creds(direct{m.cfg.ServerCredentials}),

@@ -17,7 +17,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/clustertest/memnet"
-	"github.com/shoalmq/shoal/cluster/internal/level"
+	"github.com/shoalmq/shoal/cluster/internal/format"
 	"github.com/shoalmq/shoal/internal/testkit/leaktest"
 )
 
@@ -338,20 +338,20 @@ func forwardAll(b *testing.B, x *Mesh, messages int) {
 // whose levels do not are told so.
 func TestLevels(t *testing.T) {
 	for _, tc := range []struct {
-		a, b    level.Range
+		a, b    format.Levels
 		cluster int
 		fit     bool
 	}{
-		{level.Range{Oldest: 1, Newest: 2}, level.Range{Oldest: 1, Newest: 1}, 1, true},
-		{level.Range{Oldest: 1, Newest: 1}, level.Range{Oldest: 1, Newest: 2}, 1, true},
-		{level.Range{Oldest: 1, Newest: 2}, level.Range{Oldest: 2, Newest: 3}, 2, true},
-		{level.Range{Oldest: 2, Newest: 3}, level.Range{Oldest: 1, Newest: 1}, 2, false},
-		{level.Range{Oldest: 1, Newest: 1}, level.Range{Oldest: 2, Newest: 3}, 2, false},
+		{format.Levels{Oldest: 1, Newest: 2}, format.Levels{Oldest: 1, Newest: 1}, 1, true},
+		{format.Levels{Oldest: 1, Newest: 1}, format.Levels{Oldest: 1, Newest: 2}, 1, true},
+		{format.Levels{Oldest: 1, Newest: 2}, format.Levels{Oldest: 2, Newest: 3}, 2, true},
+		{format.Levels{Oldest: 2, Newest: 3}, format.Levels{Oldest: 1, Newest: 1}, 2, false},
+		{format.Levels{Oldest: 1, Newest: 1}, format.Levels{Oldest: 2, Newest: 3}, 2, false},
 	} {
 		t.Run(tc.a.String()+" and "+tc.b.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				net := memnet.New(1)
-				begin := func(name string, boot uint64, levels level.Range) (*Mesh, *sink) {
+				begin := func(name string, boot uint64, levels format.Levels) (*Mesh, *sink) {
 					h := net.Host(name)
 					l, err := h.Listen(":9946")
 					require.NoError(t, err)
@@ -388,7 +388,7 @@ func TestLevels(t *testing.T) {
 	}
 }
 
-// A node is replaced by one with another name. The others do not call it for ever.
+// A node is replaced by one with another name. The others do not call it forever.
 func TestNodeThatIsGoneIsNotCalled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := memnet.New(1)

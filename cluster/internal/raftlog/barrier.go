@@ -48,12 +48,7 @@ func (l *Log) Barrier(ctx context.Context) error {
 
 // runBarriers runs the rounds.
 func (l *Log) runBarriers(ctx context.Context) {
-	for {
-		select {
-		case <-l.barriers.wake:
-		case <-ctx.Done():
-			return
-		}
+	for syncx.Await(ctx, l.barriers.wake) == nil {
 		l.barriers.mu.Lock()
 		over := l.barriers.next
 		l.barriers.next = nil
@@ -70,7 +65,7 @@ func (l *Log) runBarriers(ctx context.Context) {
 }
 
 // round waits until every other node that is up has applied everything that this node has applied
-// at the beginning. Witnesses serve no clients, and do not count.
+// at the start. Witnesses serve no clients, and do not count.
 func (l *Log) round(ctx context.Context) {
 	index := l.fsm.watch.applied.Load()
 	members := l.fsm.members()

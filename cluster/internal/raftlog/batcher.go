@@ -31,7 +31,7 @@ const (
 	maxGroupDelay = 4 * time.Millisecond
 )
 
-// The log on disk must have room for the largest command. Otherwise this does not compile.
+// The log on disk must have space for the largest command. Otherwise this does not compile.
 const _ uint = wal.MaxRecord - 2*MaxCommand
 
 var (
@@ -109,12 +109,7 @@ func (b *batcher) notify() { syncx.Notify(b.wake) }
 
 // run submits batches until ctx ends.
 func (b *batcher) run(ctx context.Context) {
-	for {
-		select {
-		case <-b.wake:
-		case <-ctx.Done():
-			return
-		}
+	for syncx.Await(ctx, b.wake) == nil {
 		for {
 			bt := b.next()
 			if bt == nil {
@@ -189,12 +184,7 @@ func (b *batcher) submitUntilApplied(ctx context.Context, bt *batch) bool {
 		err := b.submitUntil(ctx, retry, bt.entry)
 		if err == nil {
 			// The batch is committed, and will be applied.
-			select {
-			case <-bt.done:
-				return true
-			case <-ctx.Done():
-				return false
-			}
+			return syncx.Await(ctx, bt.done) == nil
 		}
 		b.log.Debug("proposing again", "error", err)
 		t := time.NewTimer(pause)

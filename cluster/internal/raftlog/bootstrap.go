@@ -12,7 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/shoalmq/shoal/cluster/internal/stopwatch"
+	"github.com/shoalmq/shoal/internal/base/clock"
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/setting"
 )
@@ -78,7 +78,7 @@ func (l *Log) stateOf(ctx context.Context, name string) (nodeState, error) {
 // bootstrap creates a cluster, unless there is one already. If several nodes are configured to
 // create it, the first of them by name does.
 func (l *Log) bootstrap(ctx context.Context) {
-	var watch stopwatch.Stopwatch
+	var watch clock.Stopwatch
 	var looked time.Duration
 	t := time.NewTicker(bootstrapPoll)
 	defer t.Stop()
@@ -214,7 +214,7 @@ const (
 	promiseUsable   = time.Second
 )
 
-var errNoPromise = errors.New("it does not promise to begin a cluster with this node")
+var errNoPromise = errors.New("it does not promise to start a cluster with this node")
 
 // promiseState is the last promise of this node to create a cluster with another one.
 type promiseState struct {

@@ -8,21 +8,22 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/base/clock"
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/base/uptime"
 )
 
-// clock is the common time of the cluster. All nodes have the same time, except for the delay of
-// messages between them. It advances steadily, also during a suspend (package uptime). A node takes
-// the time of its wall clock only when it starts, so later changes of that clock have no effect.
+// clusterClock is the common time of the cluster. All nodes have the same time, except for the
+// delay of messages between them. It advances steadily, also during a suspend (clock.Uptime). A
+// node takes the time of its wall clock only when it starts, so later changes of that clock have no
+// effect.
 //
-// A node begins with the time of its own wall clock, and adopts an older time from others: from the
+// A node starts with the time of its own wall clock, and adopts an older time from others: from the
 // leader, which sends its time with each lease, and the leader from the nodes that ask for leases.
-// So the common time survives the nodes that began it. A node whose wall clock is wrong has the
+// So the common time survives the nodes that started it. A node whose wall clock is wrong has the
 // right time before it serves clients.
-type clock struct {
-	uptime *uptime.Clock
+type clusterClock struct {
+	uptime *clock.Uptime
 	offset atomic.Int64 // the time at which uptime has begun, in Unix nanoseconds
 	synced atomic.Bool  // another node has told the time, or there is none
 
@@ -41,18 +42,18 @@ type reading struct {
 	synced bool
 }
 
-// newClock returns a clock that shows wall. up has just begun.
-func newClock(wall time.Time, up *uptime.Clock) *clock {
-	c := &clock{uptime: up}
+// newClock returns a clock that shows wall. up has just started.
+func newClock(wall time.Time, up *clock.Uptime) *clusterClock {
+	c := &clusterClock{uptime: up}
 	c.began.Store(wall.UnixNano())
 	c.offset.Store(c.began.Load())
 	return c
 }
 
 // now returns the time in Unix nanoseconds.
-func (c *clock) now() int64 { return c.offset.Load() + int64(c.uptime.Elapsed()) }
+func (c *clusterClock) now() int64 { return c.offset.Load() + int64(c.uptime.Elapsed()) }
 
-func (c *clock) read() reading {
+func (c *clusterClock) read() reading {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now := c.now()
@@ -60,12 +61,12 @@ func (c *clock) read() reading {
 }
 
 // older reports whether a reading is of a common time that is older than that of this clock.
-func (c *clock) older(r reading) bool { return r.age > c.read().age+sameTime }
+func (c *clusterClock) older(r reading) bool { return r.age > c.read().age+sameTime }
 
 // adjust sets the clock to a reading of another one, unless the other time is younger. sent is an
 // uptime from before the reading. The true value is only known up to the delay of the message, and
 // the clock is changed no more than necessary.
-func (c *clock) adjust(r reading, sent time.Duration) {
+func (c *clusterClock) adjust(r reading, sent time.Duration) {
 	c.synced.Store(true)
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -87,7 +88,7 @@ func (c *clock) adjust(r reading, sent time.Duration) {
 // the median of the wall clocks. ahead has the differences of the other nodes' clocks to this one.
 // Of two clocks, nobody can tell which is wrong. It uses the earlier one, so that nothing expires
 // too early. age is the greatest age of all these times, so that all nodes adopt this one.
-func (c *clock) useMedian(ahead []int64, age time.Duration) {
+func (c *clusterClock) useMedian(ahead []int64, age time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.synced.Load() {
@@ -118,7 +119,7 @@ func readReading(b []byte) (reading, error) {
 // Now returns the common time of the cluster.
 func (l *Log) Now() time.Time { return time.Unix(0, l.clock.now()) }
 
-// TimeBegan returns when the common time has begun, in its own Unix nanoseconds.
+// TimeBegan returns when the common time has started, in its own Unix nanoseconds.
 func (l *Log) TimeBegan() int64 { return l.clock.began.Load() }
 
 // syncTime asks the other nodes for the cluster's clock, if this node is the leader and its process

@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/shoalmq/shoal/internal/base/uptime"
+	"github.com/shoalmq/shoal/internal/base/clock"
 )
 
 // A node adopts the common time from a node that has known it for longer, and ignores that of a
@@ -16,13 +16,13 @@ import (
 func TestClockAdoptsTheOlderTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		wall := time.Now()
-		old := newClock(wall, uptime.New(nil))
+		old := newClock(wall, clock.NewUptime(nil))
 		time.Sleep(time.Minute)
-		young := newClock(time.Now().Add(-time.Hour), uptime.New(nil))
+		young := newClock(time.Now().Add(-time.Hour), clock.NewUptime(nil))
 		require.True(t, young.older(old.read()))
 		require.False(t, old.older(young.read()))
 
-		exchange := func(c *clock, with *clock, there, back time.Duration) {
+		exchange := func(c *clusterClock, with *clusterClock, there, back time.Duration) {
 			sent := c.uptime.Elapsed()
 			time.Sleep(there)
 			r := with.read()
@@ -34,7 +34,7 @@ func TestClockAdoptsTheOlderTime(t *testing.T) {
 		require.InDelta(t, old.now(), young.now(), float64(10*time.Millisecond))
 		require.False(t, old.older(young.read()))
 		require.False(t, young.older(old.read()))
-		third := newClock(time.Now().Add(time.Hour), uptime.New(nil))
+		third := newClock(time.Now().Add(time.Hour), clock.NewUptime(nil))
 		exchange(old, third, 0, 0)
 		require.Equal(t, time.Now().UnixNano(), old.now())
 		exchange(third, young, 0, 0)
@@ -66,7 +66,7 @@ func TestNodesThatHaveAllJustStartedUseTheMedianTime(t *testing.T) {
 		{[]time.Duration{time.Hour, time.Second, 2 * time.Second}, time.Second},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			c := newClock(time.Now(), uptime.New(nil))
+			c := newClock(time.Now(), clock.NewUptime(nil))
 			ahead := make([]int64, len(test.ahead))
 			for i, d := range test.ahead {
 				ahead[i] = int64(d)

@@ -10,7 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/cluster/internal/nodecodec"
+	"github.com/shoalmq/shoal/cluster/internal/format"
 	"github.com/shoalmq/shoal/internal/base/codec"
 )
 
@@ -97,7 +97,7 @@ func (l *Log) Control(ctx context.Context, from string, req []byte) ([]byte, err
 	case opTime:
 		return l.serveTime()
 	case opDescribe:
-		return codec.AppendString(nodecodec.Append(nil, l.Self()), l.cfg.Join), nil
+		return codec.AppendString(format.AppendNode(nil, l.Self()), l.cfg.Join), nil
 	}
 	return nil, fmt.Errorf("%w: kind %d from node %s", errRequest, req[1], from)
 }
@@ -169,7 +169,7 @@ func Describe(ctx context.Context, ask func(ctx context.Context, request []byte)
 		return shoal.Node{}, "", err
 	}
 	r := codec.NewReader(answer)
-	n, join = nodecodec.Read(r), r.String()
+	n, join = format.ReadNode(r), r.String()
 	if err := r.Err(); err != nil {
 		return shoal.Node{}, "", fmt.Errorf("the node's description: %w", err)
 	}

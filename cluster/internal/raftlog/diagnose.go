@@ -12,10 +12,11 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/shoalmq/shoal/cluster/internal/stopwatch"
 	"github.com/shoalmq/shoal/cluster/internal/wal"
-	"github.com/shoalmq/shoal/internal/base/advice"
+	"github.com/shoalmq/shoal/internal/base/clock"
+	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/setting"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 )
 
 const (
@@ -30,19 +31,14 @@ const (
 
 // watchNotServing logs why this node does not serve clients.
 func (l *Log) watchNotServing(ctx context.Context) {
-	var watch stopwatch.Stopwatch
+	var watch clock.Stopwatch
 	var idle, again time.Duration
 	said := ""
 	latest := ""
 	looks := 0
 	t := time.NewTicker(time.Second)
 	defer t.Stop()
-	for {
-		select {
-		case <-t.C:
-		case <-ctx.Done():
-			return
-		}
+	for syncx.Await(ctx, t.C) == nil {
 		elapsed := watch.Tick(2 * time.Second)
 		if l.Serving() || l.leaving.Load() {
 			idle = 0
@@ -147,7 +143,7 @@ func (l *Log) whyNotServing(ctx context.Context) string {
 		return fmt.Sprintf("there is no leader; if a voter has lost its log, it waits up to "+
 			"a minute for these missing ones: %v; start them again, with their data", v.Missing)
 	}
-	return fmt.Sprintf("there is no majority: %s; start them again, with their data, or, if that is lost for good, with the same names and empty directories", v)
+	return fmt.Sprintf("there is no majority: %s; start them again, with their data, or, if that is lost permanently, with the same names and empty directories", v)
 }
 
 // diskReason returns why the disk keeps this node from serving, or "". Clients get the text too, so
@@ -157,10 +153,10 @@ func (l *Log) diskReason() string {
 	case fault == nil:
 		return ""
 	case l.stores.Backlog.Damage() != nil:
-		return "the backlog of this node is damaged" + advice.RestartNode +
+		return "the backlog of this node is damaged" + errs.RestartNode +
 			", which then copies it from the others"
 	case l.stores.Health.NeedsRestart():
-		return "this node's disk works again, but has lost a write" + advice.RestartNode
+		return "this node's disk works again, but has lost a write" + errs.RestartNode
 	case l.stores.Health.IsBroken():
 		return "this node's disk fails; when it works again, the node needs a restart"
 	case errors.Is(fault, syscall.ENOSPC):
@@ -313,7 +309,7 @@ func (r *leaderTerm) reportKeptOut(name string, err error) {
 	}
 }
 
-// Two clusters that were created by mistake never mix, because each raft connection begins with the
+// Two clusters that were created by mistake never mix, because each raft connection starts with the
 // identity of its cluster. When their nodes see each other, the operator must abandon one. The
 // nodes of both sides log which one: the cluster with fewer voters, or, if these are equal, with
 // fewer log entries.

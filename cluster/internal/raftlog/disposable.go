@@ -7,7 +7,7 @@ import "time"
 type Disposable struct {
 	// Founds makes this node create the cluster at once.
 	Founds bool
-	// Level is the one with which the cluster begins.
+	// Level is the one with which the cluster starts.
 	Level int
 	// WhyNoLeader returns the reason for an operator while this node knows no leader.
 	WhyNoLeader func(unreached []string) string

@@ -32,7 +32,7 @@
 //
 // A node serves clients while it has a lease. The lease lasts at most LeaseDuration from the moment
 // of the node's request, by the node's own clock. The leader may grant it only within its own
-// lease, which begins when it sent a heartbeat that a quorum has answered in its term. (raft's
+// lease, which starts when it sent a heartbeat that a quorum has answered in its term. (raft's
 // VerifyLeader is less strict, because it also counts answers to earlier heartbeats, and it needs
 // more messages.)
 //
@@ -45,9 +45,9 @@
 //
 // A leader whose process or machine was suspended could not notice the requests of the others. It
 // evicts a node only after it has waited for a request for the duration of a lease, not counting
-// the time of the suspension (package stopwatch), and while a majority confirms it as the leader.
-// The same applies to how long a node is absent, how long a node without its log has seen no
-// leader, and how long a write takes.
+// the time of the suspension (clock.Stopwatch), and while a majority confirms it as the leader. The
+// same applies to how long a node is offline, how long a node without its log has seen no leader,
+// and how long a write takes.
 //
 // By default a lease lasts 1.3 s and is renewed eight times in that time, and the timeouts of raft
 // are 350 ms. A lease outlasts an election, so the other nodes continue to serve when the leader
@@ -72,7 +72,7 @@
 //
 // A node belongs to a cluster when it has a log. A node that a cluster has called, but not sent its
 // log, waits for it for transport.LostLogWait. After that, it may create another cluster. So a
-// cluster without a Dir begins anew after all of its nodes have restarted.
+// cluster without a Dir starts anew after all of its nodes have restarted.
 //
 // # Lost logs and disk faults
 //
@@ -95,7 +95,7 @@
 //
 // # Time
 //
-// A node counts its own lease with a clock that goes on during a suspend (package uptime), so that
+// A node counts its own lease with a clock that goes on during a suspend (clock.Uptime), so that
 // the lease never seems longer than it is. The leader waits for the leases of others with the
 // monotonic clock, so that they never seem shorter. Times that one node stores and another one
 // compares, such as the expiry of messages, use the common time of the cluster (clock.go). A node
@@ -103,7 +103,7 @@
 //
 // # Versions
 //
-// The nodes also agree on the level of the cluster's formats; see levels.go and package level.
+// The nodes also agree on the level of the cluster's formats; see levels.go and package format.
 //
 // # Snapshots
 //
@@ -121,7 +121,7 @@
 // A snapshot may refer to data in the node's directory, which is added when the snapshot is sent to
 // another node; see [Spooler].
 //
-// Entries and snapshots begin with a version byte, and a snapshot contains the level of the
+// Entries and snapshots start with a version byte, and a snapshot contains the level of the
 // cluster. Restore replaces the state of the running state machine. If the entry with a proposal
 // reaches this node only as a part of a snapshot, the proposal was applied but its result is
 // unknown, and it fails with ErrNotReplicated.

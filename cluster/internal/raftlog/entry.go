@@ -7,7 +7,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/cluster/internal/nodecodec"
+	"github.com/shoalmq/shoal/cluster/internal/format"
 	"github.com/shoalmq/shoal/internal/base/codec"
 	state "github.com/shoalmq/shoal/internal/state/fsm"
 )
@@ -85,12 +85,12 @@ func checkCommands(b []byte, count uint64) error {
 }
 
 func encodeNodeUp(n shoal.Node) []byte {
-	return nodecodec.Append([]byte{entryVersion, kindNodeUp}, n)
+	return format.AppendNode([]byte{entryVersion, kindNodeUp}, n)
 }
 
 func decodeNodeUp(b []byte) (shoal.Node, error) {
 	r := codec.NewReader(b)
-	n := nodecodec.Read(r)
+	n := format.ReadNode(r)
 	if r.Err() != nil || r.More() || n.Name == "" {
 		return n, errMalformed
 	}

@@ -15,8 +15,8 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/internal/transport"
 	"github.com/shoalmq/shoal/cluster/internal/wal"
+	"github.com/shoalmq/shoal/internal/base/clock"
 	"github.com/shoalmq/shoal/internal/base/codec"
-	"github.com/shoalmq/shoal/internal/base/uptime"
 	"github.com/shoalmq/shoal/internal/testkit/formattest"
 )
 
@@ -84,11 +84,11 @@ func formatOfControl(t *testing.T, f *formattest.File, node shoal.Node) {
 	t.Helper()
 	f.Constants("kinds of control requests", "opPropose")
 	f.Constants("states of a node", "stateFresh")
-	clock := reading{at: 1 << 62, age: 402 * time.Second, synced: true}
-	formattest.Full(t, &clock)
-	read, err := readReading(f.Bytes("reading of a clock", appendReading(nil, clock)))
+	sample := reading{at: 1 << 62, age: 402 * time.Second, synced: true}
+	formattest.Full(t, &sample)
+	read, err := readReading(f.Bytes("reading of a clock", appendReading(nil, sample)))
 	require.NoError(t, err)
-	require.Equal(t, clock, read)
+	require.Equal(t, sample, read)
 
 	l := new(Log)
 	l.cfg.Self = node
@@ -142,7 +142,7 @@ func idleFollower(t *testing.T) *raft.Raft {
 func formatOfRequests(t *testing.T, f *formattest.File, node shoal.Node) {
 	t.Helper()
 	peers := new(refusingPeers)
-	up := uptime.New(nil)
+	up := clock.NewUptime(nil)
 	l := &Log{
 		raft: idleFollower(t), uptime: up, clock: newClock(time.Unix(0, 1<<62), up), stores: new(wal.Stores),
 		addresses: transport.NewAddressBook(1),

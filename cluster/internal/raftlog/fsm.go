@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/cluster/internal/level"
+	"github.com/shoalmq/shoal/cluster/internal/format"
 	"github.com/shoalmq/shoal/cluster/internal/transport"
 	"github.com/shoalmq/shoal/internal/base/codec"
 )
@@ -41,7 +41,7 @@ type fsm struct {
 	watch       indexWatch
 	steps       stepTimer
 	lastApplied uint64
-	levels      level.Range
+	levels      format.Levels
 	onLevel     func(level int) // see Config.OnLevel
 	// isUp reports whether this node is up. Until then it replays old entries, and logs the changes
 	// of membership at Debug.
@@ -71,7 +71,7 @@ type fsm struct {
 	changed chan struct{}  // closed and replaced when one of the fields above changes
 }
 
-func newFSM(self string, levels level.Range, sm shoal.StateMachine, peers Peers,
+func newFSM(self string, levels format.Levels, sm shoal.StateMachine, peers Peers,
 	log *slog.Logger,
 ) *fsm {
 	return &fsm{
@@ -218,7 +218,7 @@ func (f *fsm) applyNodeUp(index uint64, data []byte) error {
 	if err != nil {
 		return err
 	}
-	supported, err := level.Parse(n.Attributes[AttributeLevels])
+	supported, err := format.ParseLevels(n.Attributes[AttributeLevels])
 	if err != nil {
 		return err
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/cluster/internal/level"
+	"github.com/shoalmq/shoal/cluster/internal/format"
 	"github.com/shoalmq/shoal/internal/base/codec"
 )
 
@@ -66,7 +66,7 @@ func (noPeers) NodeDown(string)                                         {}
 
 func newTestFSM() (*fsm, *recorder) {
 	r := &recorder{}
-	f := newFSM("self", level.Range{Oldest: 1, Newest: 1}, r, noPeers{}, slog.New(slog.DiscardHandler))
+	f := newFSM("self", format.Levels{Oldest: 1, Newest: 1}, r, noPeers{}, slog.New(slog.DiscardHandler))
 	f.onOwnBatch = func(batchHead, []any, bool) {}
 	f.onOwnUp = func(shoal.Node) {}
 	f.onOwnDown = func(uint64) {}

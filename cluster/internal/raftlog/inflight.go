@@ -8,7 +8,7 @@ import (
 // inFlight counts the calls that wait for raft, and refuses new ones after close.
 //
 // When raft stops, it does not answer futures that it has already passed to the goroutine of the
-// state machine, so a caller would wait for ever. Therefore raft is stopped only when no caller
+// state machine, so a caller would wait forever. Therefore raft is stopped only when no caller
 // waits. Without a majority, the futures fail as soon as the leader notices this, after a heartbeat
 // timeout. If the state machine is too busy to answer in time, the calls are abandoned, and a
 // goroutine remains for each.

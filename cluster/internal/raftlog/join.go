@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/cluster/internal/nodecodec"
+	"github.com/shoalmq/shoal/cluster/internal/format"
 	"github.com/shoalmq/shoal/cluster/internal/transport"
 	"github.com/shoalmq/shoal/internal/base/codec"
 )
@@ -60,7 +60,7 @@ func (l *Log) stayUp(ctx context.Context) {
 			}
 		}
 		body := binary.AppendUvarint(nil, l.fsm.watch.applied.Load())
-		body = nodecodec.Append(body, self)
+		body = format.AppendNode(body, self)
 		if !l.knowsTime(ctx) {
 			l.cfg.Logger.Debug("not up before the cluster's time is known")
 		} else if _, err := l.toLeader(ctx, nodeUpTimeout, opNodeUp, body); err != nil &&
@@ -79,7 +79,7 @@ func (l *Log) stayUp(ctx context.Context) {
 }
 
 // isSelf reports whether a node with this name is the present incarnation of this process. An
-// earlier run has the same incarnation if it began at the same time of the clock.
+// earlier run has the same incarnation if it started at the same time of the clock.
 func (l *Log) isSelf(n shoal.Node) bool {
 	return n.Incarnation == l.ownIncarnation.Load() &&
 		n.Attributes[shoal.AttributeRun] == l.cfg.Self.Attributes[shoal.AttributeRun]

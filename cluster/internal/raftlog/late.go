@@ -35,5 +35,5 @@ func (w *lateness) check(now time.Time, held bool) {
 	w.quietUntil = now.Add(time.Minute)
 	w.log.Warn("this node has lost its lease, because its process was too busy or suspended",
 		"late", w.lateBy.Round(time.Millisecond), "lease", w.lease,
-		"remedy", "give it more processors; a Go program can also raise cluster.Config.LeaseDuration")
+		"remedy", "give it more processors; a Go application can also raise cluster.Config.LeaseDuration")
 }

@@ -10,8 +10,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/shoalmq/shoal/cluster/internal/stopwatch"
 	"github.com/shoalmq/shoal/cluster/internal/transport"
+	"github.com/shoalmq/shoal/internal/base/clock"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 )
 
@@ -37,7 +37,7 @@ type leaderTerm struct {
 	mu       sync.Mutex
 	ready    bool
 	granted  map[string]*grant
-	awake    stopwatch.Stopwatch
+	awake    clock.Stopwatch
 	absences map[string]*absence
 	leaving  map[string]time.Time // until when a node counts as leaving; see isLeaving
 	// graceEnd is the time before which no node is evicted that has not got a lease from this
@@ -65,7 +65,7 @@ var (
 	errNoQuorum = errors.New("the leader has no lease of its own")
 )
 
-// runLeaderTerms begins a leaderTerm when this node is elected, and ends it when it steps down.
+// runLeaderTerms starts a leaderTerm when this node is elected, and ends it when it steps down.
 func (l *Log) runLeaderTerms(ctx context.Context, elected <-chan bool) {
 	end := func() {}
 	defer func() { end() }()

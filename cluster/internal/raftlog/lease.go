@@ -8,9 +8,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/base/clock"
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/base/uptime"
 )
 
 // renewals is how often a lease is renewed in its duration.
@@ -19,10 +19,10 @@ const renewals = 8
 // renewTimeout returns the time limit for one renewal of a lease.
 func renewTimeout(lease time.Duration) time.Duration { return lease / 4 }
 
-// lease is the lease of this node. Its times are those of uptime.Clock.MaxElapsed, so it ends
+// lease is the lease of this node. Its times are those of clock.Uptime.MaxElapsed, so it ends
 // during a suspend, and when the wall clock jumps beyond its end.
 type lease struct {
-	uptime *uptime.Clock
+	uptime *clock.Uptime
 	end    atomic.Int64 // 0 if there is no lease
 	wake   chan struct{}
 
@@ -31,7 +31,7 @@ type lease struct {
 	interrupted bool
 }
 
-func newLease(up *uptime.Clock) *lease { return &lease{uptime: up, wake: make(chan struct{}, 1)} }
+func newLease(up *clock.Uptime) *lease { return &lease{uptime: up, wake: make(chan struct{}, 1)} }
 
 // held reports whether this node has a lease now. It returns false only if the lease has really
 // ended, so that run reports its return.
@@ -81,7 +81,7 @@ func (l *lease) poll() (held, interrupted bool) {
 
 func (l *lease) notify() { syncx.Notify(l.wake) }
 
-// run calls changed when the lease begins or ends, until ctx ends. If there is a lease then, it
+// run calls changed when the lease starts or ends, until ctx ends. If there is a lease then, it
 // calls changed once more.
 func (l *lease) run(ctx context.Context, changed func(serving bool)) {
 	timer := time.NewTimer(time.Hour)
@@ -149,7 +149,7 @@ func (l *Log) renew(ctx context.Context) {
 func (l *Log) renewSoon() { syncx.Notify(l.renewNow) }
 
 func (l *Log) renewOnce(ctx context.Context, incarnation uint64) error {
-	// The first renewal begins while the node's NodeUp is being applied. The leader would refuse it
+	// The first renewal starts while the node's NodeUp is being applied. The leader would refuse it
 	// until that has ended, and the node would not serve clients before the next one.
 	self, _, _, _ := l.fsm.member(l.cfg.Self.Name)
 	if err := l.fsm.watch.wait(ctx, self.index); err != nil {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/shoalmq/shoal/internal/base/uptime"
+	"github.com/shoalmq/shoal/internal/base/clock"
 )
 
 // After a pause of the process, the lease may be renewed before run has seen its end. Code that has
@@ -25,7 +25,7 @@ func TestEveryEndOfTheLeaseIsReported(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				l := newLease(uptime.New(nil))
+				l := newLease(clock.NewUptime(nil))
 				resume := make(chan struct{})
 				var logged []bool
 				ctx, cancel := context.WithCancel(t.Context())

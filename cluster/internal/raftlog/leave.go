@@ -29,8 +29,8 @@ const (
 )
 
 var (
-	errNotLeft = errors.New("this node has not left for good, and is still waited for: remove it, from another node, when a majority is there again")
-	errLast    = errors.New("this node is the last voter, and the nodes that are away need it: start it again, and start or remove them first")
+	errNotLeft = errors.New("this node has not left permanently, and is still waited for: remove it, from another node, when a majority is there again")
+	errLast    = errors.New("this node is the last voter, and the nodes that are offline need it: start it again, and start or remove them first")
 	// errAlone is no failure: no node remains that could wait for this one.
 	errAlone       = errors.New("this node is the whole cluster")
 	errLeads       = errors.New("another node must become the leader first")
@@ -61,7 +61,7 @@ func (l *Log) leave() error {
 		late := time.Since(began) > leaveTimeout
 		switch {
 		case err == nil && permanent:
-			l.cfg.Logger.Info("node has left for good", "node", l.cfg.Self.Name)
+			l.cfg.Logger.Info("node has left permanently", "node", l.cfg.Self.Name)
 			return nil
 		case err == nil, l.identity.Get() == 0:
 			return nil
@@ -185,11 +185,11 @@ func (r *leaderTerm) release(servers []raft.Server, name string, permanent bool)
 		needed := voter && others > 0 && others-len(away) < others/2+1
 		switch {
 		case permanent && needed:
-			return fmt.Errorf("without this node, the other voters have no majority while %v are away: start this node again, and remove those first", away)
+			return fmt.Errorf("without this node, the other voters have no majority while %v are offline: start this node again, and remove those first", away)
 		case permanent && name == l.cfg.Self.Name:
 			return r.releaseSelf(servers)
 		case permanent:
-			l.cfg.Logger.Info("node leaves for good", "node", name)
+			l.cfg.Logger.Info("node leaves permanently", "node", name)
 			return l.removeServer(s.ID)
 		case voter && others == 1 && !needed:
 			l.cfg.Logger.Info("node stops and loses its vote until it returns, so that the other node can continue alone", "node", name)

@@ -9,20 +9,20 @@ import (
 	"strings"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/cluster/internal/level"
+	"github.com/shoalmq/shoal/cluster/internal/format"
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/release"
 )
 
 // The level of the cluster changes by a log entry. The leader proposes it when all servers in
-// raft's configuration support a later level. For servers that are away, this is the level that
+// raft's configuration support a later level. For servers that are offline, this is the level that
 // they had when they were last up. So a node that was stopped, and comes back with or without its
 // upgrade, can still be a member.
 //
 // A new cluster, or one that an old release has left behind, has a level below the range of this
 // program. The leader then admits no node until it has raised the level into that range, and does
-// not wait for servers that are away. Raft has no connections to the nodes of such an old release,
-// so this node cannot become their leader and raise the level beyond theirs.
+// not wait for servers that are offline. Raft has no connections to the nodes of such an old
+// release, so this node cannot become their leader and raise the level beyond theirs.
 //
 // A node that does not support the level is not admitted. If it was a server before, it reaches an
 // entry that it does not support. From there on it applies nothing more, takes no snapshots and
@@ -74,7 +74,7 @@ func encodeLevel(l int) []byte {
 func (f *fsm) applyLevel(index uint64, data []byte) error {
 	r := codec.NewReader(data)
 	l := r.Uint()
-	if r.Err() != nil || r.More() || l == 0 || l > level.Max {
+	if r.Err() != nil || r.More() || l == 0 || l > format.MaxLevel {
 		return errMalformed
 	}
 	at := int(l)
@@ -131,7 +131,7 @@ func (l *Log) newestLevelOf(name string) int {
 	case name == f.self:
 		return f.levels.Newest
 	}
-	announced, _ := level.Parse(l.addresses.Attributes(name)[AttributeLevels])
+	announced, _ := format.ParseLevels(l.addresses.Attributes(name)[AttributeLevels])
 	return announced.Newest
 }
 
@@ -164,14 +164,14 @@ func (l *Log) whyLevelIsLow(leader string) string {
 		return ""
 	}
 	return "the cluster has not reached the format of release " + release.Previous + ": " +
-		upgradeRemedy + ", also those that are away"
+		upgradeRemedy + ", also those that are offline"
 }
 
 // checkLevel checks whether a node can be a member of the cluster. If it cannot, fits reports this
 // once.
 func (r *leaderTerm) checkLevel(n shoal.Node) error {
 	announced := n.Attributes[AttributeLevels]
-	supported, err := level.Parse(announced)
+	supported, err := format.ParseLevels(announced)
 	now := max(r.log.Level(), r.log.fsm.levels.Oldest)
 	if err == nil && supported.Supports(now) {
 		return nil

@@ -16,12 +16,12 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/internal/faults"
-	"github.com/shoalmq/shoal/cluster/internal/level"
-	"github.com/shoalmq/shoal/cluster/internal/logbridge"
+	"github.com/shoalmq/shoal/cluster/internal/format"
 	"github.com/shoalmq/shoal/cluster/internal/transport"
 	"github.com/shoalmq/shoal/cluster/internal/wal"
-	"github.com/shoalmq/shoal/internal/base/uptime"
-	"github.com/shoalmq/shoal/internal/base/wrapped"
+	"github.com/shoalmq/shoal/internal/base/clock"
+	"github.com/shoalmq/shoal/internal/base/clusterapi"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 )
 
 // These are the attributes of a node that the others need: the addresses of its raft and of its
@@ -29,7 +29,7 @@ import (
 const (
 	AttributeRaft   = transport.AttributeRaft
 	AttributePeer   = transport.AttributePeer
-	AttributeLevels = wrapped.AttributeLevels
+	AttributeLevels = clusterapi.AttributeLevels
 )
 
 // Peers connects a Log to the other nodes.
@@ -49,7 +49,7 @@ type Config struct {
 	Disk      faults.Disk
 	Bootstrap bool
 	// Simulation is nil outside of tests.
-	Simulation uptime.Simulation
+	Simulation clock.Simulation
 	// Disposable is nil for an ordinary node.
 	Disposable *Disposable
 	// NoLazySync is cluster.Config.NoLazySync.
@@ -89,7 +89,7 @@ type Config struct {
 	ElectionTimeout  time.Duration
 	RemoveLostAfter  time.Duration
 	Voters           int // the greatest number of voters
-	Levels           level.Range
+	Levels           format.Levels
 	// OnLevel gets the level of the cluster before SM gets an entry or a snapshot of that level.
 	OnLevel         func(level int)
 	SnapshotEntries uint64
@@ -106,7 +106,7 @@ const (
 
 // Log is the replicated log on one node.
 type Log struct {
-	uptime     *uptime.Clock // of the lease and the common time
+	uptime     *clock.Uptime // of the lease and the common time
 	cfg        Config
 	raft       *raft.Raft
 	started    atomic.Pointer[raft.Raft] // raft, for functions that raft calls while it starts
@@ -122,7 +122,7 @@ type Log struct {
 	barriers   barriers
 	logGrowth  logGrowth
 	inFlight   inFlight
-	clock      *clock
+	clock      *clusterClock
 	promised   promiseState
 	term       atomic.Pointer[leaderTerm] // nil unless this node is the leader
 	// ownIncarnation is the incarnation of this process. incarnation is the same while the node is
@@ -156,7 +156,7 @@ type Log struct {
 
 // Start opens the stores, restores the last snapshot to the state machine, and starts raft.
 func Start(cfg Config) (*Log, error) {
-	up := uptime.New(cfg.Simulation)
+	up := clock.NewUptime(cfg.Simulation)
 	l := &Log{
 		cfg:          cfg,
 		uptime:       up,
@@ -205,7 +205,7 @@ func Start(cfg Config) (*Log, error) {
 
 // openRaft opens the stores and starts raft. fresh reports that the stores were empty.
 func (l *Log) openRaft(elected chan bool) (fresh bool, err error) {
-	hc := logbridge.HC(l.cfg.Logger)
+	hc := wal.RaftLogger(l.cfg.Logger)
 	isLazy := isUnawaited
 	if l.cfg.NoLazySync {
 		isLazy = nil
@@ -318,12 +318,7 @@ func (l *Log) run(elected chan bool, fresh bool) {
 
 // watchLeader wakes everything that waits for another leader.
 func (l *Log) watchLeader(ctx context.Context, observations <-chan raft.Observation) {
-	for {
-		select {
-		case <-observations:
-		case <-ctx.Done():
-			return
-		}
+	for syncx.Await(ctx, observations) == nil {
 		_, id := l.raft.LeaderWithID()
 		l.mu.Lock()
 		differs := id != l.leader

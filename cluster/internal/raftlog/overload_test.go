@@ -8,7 +8,7 @@ import (
 	state "github.com/shoalmq/shoal/internal/state/fsm"
 )
 
-// A log without room refuses new work. It still takes the end of a session or of a QoS 2 exchange,
+// A log without space refuses new work. It still takes the end of a session or of a QoS 2 exchange,
 // which the other nodes would otherwise remember.
 func TestFullLogTakesWhatHasHappened(t *testing.T) {
 	b := &batcher{bytes: pendingBytes}

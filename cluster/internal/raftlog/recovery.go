@@ -4,16 +4,16 @@ import (
 	"context"
 	"time"
 
-	"github.com/shoalmq/shoal/cluster/internal/stopwatch"
 	"github.com/shoalmq/shoal/cluster/internal/transport"
 	"github.com/shoalmq/shoal/cluster/internal/wal"
+	"github.com/shoalmq/shoal/internal/base/clock"
 )
 
 // absentVoterWait is how long a node that has lost its log waits for a leader before it votes for
 // any candidate. Entries are lost then if only a voter that is still away has them.
 const absentVoterWait = time.Minute
 
-// suspendVote keeps this node from voting for now, also after a restart; see watchCatchUp.
+// suspendVote keeps this node from voting for now, even after a restart; see watchCatchUp.
 func (l *Log) suspendVote() {
 	l.transport.SetVotingRight(transport.VotesNever)
 	if l.cfg.Dir == "" {
@@ -39,7 +39,7 @@ func (l *Log) resumeVote() {
 // has caught up when it applies its own NodeUp, since this follows everything that was committed
 // before.
 func (l *Log) watchCatchUp(ctx context.Context) {
-	var watch stopwatch.Stopwatch
+	var watch clock.Stopwatch
 	var leaderless time.Duration
 	t := time.NewTicker(nodeUpPause)
 	defer t.Stop()

@@ -15,7 +15,7 @@ const (
 	slowStepWarning = 5 * time.Minute
 )
 
-// step is what Apply's goroutine does at a time: it applies an entry, or begins a snapshot.
+// step is what Apply's goroutine does at a time: it applies an entry, or starts a snapshot.
 type step struct {
 	entry []byte // nil for a snapshot
 	began time.Time
@@ -93,7 +93,7 @@ func (t *stepTimer) warning() string {
 // String describes the step, as the end of "it needed a second to".
 func (s step) String() string {
 	if len(s.entry) < 2 {
-		return "begin a snapshot"
+		return "start a snapshot"
 	}
 	kind, body := s.entry[1], s.entry[2:]
 	switch kind {

@@ -64,8 +64,8 @@ func TestSlowStepIsReported(t *testing.T) {
 		m.needs = 2 * time.Second
 		go func() { _, _ = f.Snapshot() }()
 		time.Sleep(1500 * time.Millisecond)
-		require.Contains(t, f.steps.warning(), "has been trying for 1.5s to begin a snapshot")
+		require.Contains(t, f.steps.warning(), "has been trying for 1.5s to start a snapshot")
 		time.Sleep(time.Second)
-		require.Contains(t, f.steps.warning(), "needed 2s to begin a snapshot")
+		require.Contains(t, f.steps.warning(), "needed 2s to start a snapshot")
 	})
 }

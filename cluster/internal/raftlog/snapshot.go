@@ -15,9 +15,9 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/shoalmq/shoal/cluster/internal/level"
-	"github.com/shoalmq/shoal/cluster/internal/nodecodec"
+	"github.com/shoalmq/shoal/cluster/internal/format"
 	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 )
 
 // snapshotVersion is the first byte of every snapshot. After it come a head, whose parts have their
@@ -75,7 +75,7 @@ func (f *fsm) appendHead(b []byte) []byte {
 	b = binary.AppendUvarint(b, uint64(len(f.up)))
 	for _, name := range slices.Sorted(maps.Keys(f.up)) {
 		m := f.up[name]
-		b = nodecodec.Append(b, m.node)
+		b = format.AppendNode(b, m.node)
 		b = binary.AppendUvarint(b, m.index)
 		b = binary.AppendUvarint(b, m.seq)
 	}
@@ -104,20 +104,20 @@ func decodeHead(b []byte) (h snapshotHead, err error) {
 	}
 	r := codec.NewReader(b)
 	at := r.Uint()
-	if at == 0 || at > level.Max {
+	if at == 0 || at > format.MaxLevel {
 		return h, errSnapshot
 	}
 	h.level = int(at)
 	h.applied = r.Uint()
 	for range r.Count() {
-		m := &member{node: nodecodec.Read(r), index: r.Uint(), seq: r.Uint()}
+		m := &member{node: format.ReadNode(r), index: r.Uint(), seq: r.Uint()}
 		h.up[m.node.Name] = m
 	}
 	for range r.Count() {
 		name := r.String()
 		h.last[name] = r.Uint()
 		newest := r.Uint()
-		if newest > level.Max {
+		if newest > format.MaxLevel {
 			return h, errSnapshot
 		}
 		h.newest[name] = int(newest)
@@ -315,12 +315,7 @@ func (l *Log) compact(ctx context.Context) {
 	t := time.NewTicker(compactInterval)
 	defer t.Stop()
 	var failed time.Time
-	for {
-		select {
-		case <-t.C:
-		case <-ctx.Done():
-			return
-		}
+	for syncx.Await(ctx, t.C) == nil {
 		entries, bytes := l.logGrowth.entries.Load(), l.logGrowth.bytes.Load()
 		drained := l.fsm.spooler != nil && l.fsm.spooler.WantsSnapshot()
 		applying, size := l.fsm.steps.total.Load(), l.fsm.snapshotSize.Load()
@@ -337,7 +332,7 @@ func (l *Log) compact(ctx context.Context) {
 			continue
 		}
 		// The log of a backlog that has come and gone may not fit on the disk of a node that was
-		// away. The snapshot does, and takes less time.
+		// offline. The snapshot does, and takes less time.
 		if last := l.raft.LastIndex(); drained && last > trailingMin &&
 			uint64(l.fsm.spooler.SpooledBytes()) < l.cfg.SnapshotBytes &&
 			!l.transport.FollowerNeeds(last-trailingMin, 0, l.cfg.SnapshotBytes) {

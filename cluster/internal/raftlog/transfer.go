@@ -15,8 +15,8 @@ var errNoTransferTarget = errors.New("no voter that could take over has answered
 //
 // Such a voter is not asked again in that term, because of a fault in hashicorp/raft 1.8.0. A
 // transfer that times out can leave a request in a channel of the goroutine that replicates to the
-// voter. The next transfer then waits for room in this channel, also after the term has ended. From
-// then on, raft refuses every entry whenever this node is the leader.
+// voter. The next transfer then waits for space in this channel, even after the term has ended.
+// From then on, raft refuses every entry whenever this node is the leader.
 type failedTransfers struct {
 	term   uint64
 	voters []raft.ServerID

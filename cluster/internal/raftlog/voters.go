@@ -12,7 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/cluster/internal/stopwatch"
+	"github.com/shoalmq/shoal/internal/base/clock"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 )
 
@@ -93,7 +93,7 @@ func (r *leaderTerm) reconcile(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// removeLost removes a node that has been away for RemoveLostAfter. The others need no larger
+// removeLost removes a node that has been offline for RemoveLostAfter. The others need no larger
 // majority without it. But two servers and a witness stay together, so that any two of them can go
 // on.
 func (r *leaderTerm) removeLost(ctx context.Context, lost raft.Server) error {
@@ -175,11 +175,11 @@ func (r *leaderTerm) applyVoterChange(c voterChange, servers []raft.Server) erro
 			l.cfg.Logger.Info("witness loses its vote, which is not needed", "node", c.name)
 			return l.demoteVoter(s.ID)
 		case c.replace:
-			l.cfg.Logger.Info("node is away and loses its vote to another node",
+			l.cfg.Logger.Info("node is offline and loses its vote to another node",
 				"node", c.name)
 			return l.demoteVoter(s.ID)
 		default:
-			l.cfg.Logger.Info("node has been away for long and loses its vote, so that fewer nodes are needed for a majority", "node", c.name)
+			l.cfg.Logger.Info("node has been offline for long and loses its vote, so that fewer nodes are needed for a majority", "node", c.name)
 			return l.demoteVoter(s.ID)
 		}
 	}
@@ -271,12 +271,9 @@ func (l *Log) hasOtherVoters() bool {
 	if err != nil {
 		return false
 	}
-	for _, s := range servers {
-		if s.Suffrage == raft.Voter && string(s.ID) != l.cfg.Self.Name {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(servers, func(s raft.Server) bool {
+		return s.Suffrage == raft.Voter && string(s.ID) != l.cfg.Self.Name
+	})
 }
 
 // joinGrace is how long a node may be visible without being up before another node may take its
@@ -285,7 +282,7 @@ const joinGrace = 10 * time.Second
 
 // absence measures how long a server has not been up, as the leader sees it.
 type absence struct {
-	watch stopwatch.Stopwatch
+	watch clock.Stopwatch
 	total time.Duration
 }
 
@@ -325,8 +322,8 @@ func (r *leaderTerm) availability(name string) availability {
 	return absent
 }
 
-// absentFor reports whether a node has been away for at least this long. A negative duration means
-// for ever.
+// absentFor reports whether a node has been offline for at least this long. A negative duration
+// means forever.
 func (r *leaderTerm) absentFor(name string, long time.Duration) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -370,12 +367,12 @@ type voterChange struct {
 //
 //   - At most maxVoters nodes vote. If there are three or more voters, their number is odd, because
 //     a fourth voter would not allow the loss of one more node.
-//   - If a voter is absent, an available node without a vote replaces it at once. The vote of the
-//     absent node is removed first, since this does not need a larger majority than before.
+//   - If a voter is offline, an available node without a vote replaces it at once. The vote of the
+//     offline node is removed first, since this does not need a larger majority than before.
 //   - The vote of a longAbsent node is removed without a replacement if the cluster then survives
 //     the loss of one more node. This is so for one of an even number of voters, and for two of an
 //     odd number. The remaining voters are always a majority of maxVoters.
-//   - A node that is not absent never loses its vote, except for a witness. At most one witness
+//   - A node that is not offline never loses its vote, except for a witness. At most one witness
 //     votes, and only to make the number odd. So the other voters are a majority without it.
 type voterSelection struct {
 	servers   []serverState
@@ -386,7 +383,7 @@ type voterSelection struct {
 
 // next returns the next step.
 func (b voterSelection) next() voterChange {
-	// numbers of voters that are there, and of voters that have been away for a short time
+	// numbers of voters that are there, and of voters that have been offline for a short time
 	var staying, awaited int
 	var spares, leavers []string
 	lapsed := 0

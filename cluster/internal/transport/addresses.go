@@ -8,9 +8,9 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/cluster/internal/level"
+	"github.com/shoalmq/shoal/cluster/internal/format"
 	"github.com/shoalmq/shoal/cluster/internal/roster"
-	"github.com/shoalmq/shoal/internal/base/wrapped"
+	"github.com/shoalmq/shoal/internal/base/clusterapi"
 )
 
 // These are the attributes of a node through which the others find it. AttributeRaft is the address
@@ -21,7 +21,7 @@ const (
 )
 
 // AddressBook has the addresses at which raft reaches the nodes. It remembers the address of a node
-// that is away.
+// that is offline.
 type AddressBook struct {
 	changes     atomic.Uint64 // number of changes
 	oldestLevel int           // see IsTooOld
@@ -82,7 +82,7 @@ func (b *AddressBook) Attributes(name string) map[string]string {
 // IsTooOld reports whether a live node supports only levels below those of this node.
 func (b *AddressBook) IsTooOld(name string) bool {
 	attributes := b.Attributes(name)
-	supported, err := level.Parse(attributes[wrapped.AttributeLevels])
+	supported, err := format.ParseLevels(attributes[clusterapi.AttributeLevels])
 	return attributes[AttributeRaft] != "" && err == nil && supported.Newest < b.oldestLevel
 }
 

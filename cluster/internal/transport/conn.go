@@ -17,7 +17,7 @@ import (
 	"github.com/shoalmq/shoal/internal/transport/poll"
 )
 
-// preamble is the beginning of every raft connection: a name and a version. It is followed by the
+// preamble is the start of every raft connection: a name and a version. It is followed by the
 // identity of the caller's cluster, two bytes of length, and then the name of the caller, the
 // address of its links, and the name of the node that it calls, each after its length. Earlier
 // versions do not send the last one.
@@ -37,7 +37,7 @@ var (
 // inboundConn is a connection from another node. It reads and checks the preamble before anything
 // else, and checks the caller again when the live nodes have changed. raft reads the next request
 // when it has handled the last one, so this node is in the caller's cluster from the end of one
-// Read to the beginning of the next one.
+// Read to the start of the next one.
 type inboundConn struct {
 	net.Conn
 	layer *streamLayer
@@ -173,7 +173,7 @@ func (a *inboundConn) readPreamble() error {
 	return a.SetReadDeadline(time.Time{})
 }
 
-// Isolate begins or ends a period in which this node neither sends nor receives.
+// Isolate starts or ends a period in which this node neither sends nor receives.
 func (t *Transport) Isolate(on bool) {
 	t.layer.isolate(on)
 	t.layer.awaitsSnapshot.Store(false)
@@ -295,7 +295,7 @@ func (s *streamLayer) closeAll() {
 	s.closeIf(func(*outboundConn) bool { return true })
 }
 
-// isolate begins or ends the time in which nothing is sent or received.
+// isolate starts or ends the time in which nothing is sent or received.
 func (s *streamLayer) isolate(is bool) {
 	s.isolated.Store(is)
 	if is {

@@ -9,7 +9,7 @@
 // # Connections
 //
 // The ID of a server in raft is the name of the node. Its address is looked up when a connection is
-// opened, so that a whole cluster can return at other addresses. Each connection begins with the
+// opened, so that a whole cluster can return at other addresses. Each connection starts with the
 // identity of the caller's cluster and the names of both nodes. It is refused if it comes from
 // another cluster or from a second node with the same name, or if it is meant for a node that had
 // this address before (conn.go, identity.go).

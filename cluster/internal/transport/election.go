@@ -17,7 +17,8 @@ const LostLogWait = 10 * time.Second
 // VotingRight says for whom a node may vote.
 type VotingRight uint32
 
-// These are the voting rights. Only a node that may lack entries has a restricted one.
+// These are the voting permissions. Only a node that may lack entries has a restricted
+// one.
 const (
 	VotesAlways      VotingRight = iota
 	VotesIfUnanimous             // only for a candidate with the pre-votes of all voters
@@ -30,7 +31,8 @@ func (t *Transport) VotingRight() VotingRight { return VotingRight(t.votingRight
 // SetVotingRight sets for whom this node may vote. The default is VotesAlways.
 func (t *Transport) SetVotingRight(right VotingRight) { t.votingRight.Store(uint32(right)) }
 
-// AllowUnanimousVotes changes VotesNever to VotesIfUnanimous, and leaves other rights as they are.
+// AllowUnanimousVotes changes VotesNever to VotesIfUnanimous, and leaves other permissions as they
+// are.
 func (t *Transport) AllowUnanimousVotes() {
 	t.votingRight.CompareAndSwap(uint32(VotesNever), uint32(VotesIfUnanimous))
 }
@@ -117,7 +119,7 @@ const contested = "contested"
 
 // preVoteLifetime returns how long a pre-vote counts. raft asks for votes as soon as it has the
 // pre-votes of a majority, so that of the slowest voter must last until the next round, which
-// begins within twice the election timeout.
+// starts within twice the election timeout.
 func preVoteLifetime(electionTimeout time.Duration) time.Duration {
 	return max(LostLogWait/2, 3*electionTimeout)
 }

@@ -117,7 +117,7 @@ func (i *Identity) Enter(id uint64) error {
 	return nil
 }
 
-// Exit ends what a successful Enter has begun.
+// Exit ends what a successful Enter has started.
 func (i *Identity) Exit() {
 	i.mu.Lock()
 	defer i.mu.Unlock()

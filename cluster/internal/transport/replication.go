@@ -232,12 +232,7 @@ func (t *Transport) Committed(index uint64) {
 // sendCommitIndex sends empty appends with the commit index to one follower, up to the last entry
 // that the follower has confirmed.
 func (t *Transport) sendCommitIndex(f *follower) {
-	for {
-		select {
-		case <-f.wake:
-		case <-t.ctx.Done():
-			return
-		}
+	for syncx.Await(t.ctx, f.wake) == nil {
 		f.mu.Lock()
 		req, addr := f.matched, f.addr
 		index, advanced := f.nextCommit()
@@ -259,7 +254,7 @@ func (t *Transport) sendCommitIndex(f *follower) {
 
 // pipeline receives all answers from raft's pipeline, even if raft does not read them any more.
 // raft stops reading when it is no longer the leader, while it may still be sending a request.
-// Without this, both sides would block for ever, and so would raft's shutdown. The number of stored
+// Without this, both sides would block forever, and so would raft's shutdown. The number of stored
 // answers is limited by the requests in flight, because raft sends no more after it has stopped
 // reading.
 type pipeline struct {

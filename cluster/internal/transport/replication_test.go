@@ -67,7 +67,7 @@ func TestExtendRequest(t *testing.T) {
 }
 
 // raft puts 16 entries into a request, whatever their size. With large ones, a follower that was
-// away would need the memory for all of them at once.
+// offline would need the memory for all of them at once.
 func TestRequestHasFewLargeEntries(t *testing.T) {
 	for size, want := range map[int]int{1: MaxAppendEntries, 1 << 20: MaxAppendEntries, 5 << 20: 3, 50 << 20: 1} {
 		req := &raft.AppendEntriesRequest{}

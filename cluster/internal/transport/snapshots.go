@@ -42,7 +42,7 @@ func (l *snapshotLog) GetLog(index uint64, out *raft.Log) error {
 }
 
 // DeleteRange implements raft.LogStore. raft deletes from the index 0 if it compacts an empty log,
-// and its store in memory would then have a wrong last index for ever.
+// and its store in memory would then have a wrong last index forever.
 func (l *snapshotLog) DeleteRange(from, to uint64) error {
 	if from == 0 {
 		return nil
@@ -95,7 +95,8 @@ var errNoRoom = errors.New("raftlog: this node's disk is full, and it takes only
 
 func (t *Transport) hasNoRoom() bool { return t.layer.awaitsSnapshot.Load() }
 
-// admitSnapshot reports whether the disk has room for a snapshot. Otherwise it answers the request.
+// admitSnapshot reports whether the disk has space for a snapshot. Otherwise it answers the
+// request.
 func (t *Transport) admitSnapshot(rpc raft.RPC, req *raft.InstallSnapshotRequest) bool {
 	if t.makeRoom == nil {
 		return true

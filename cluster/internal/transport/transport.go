@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -147,7 +148,7 @@ func newTransport(nt *raft.NetworkTransport, layer *streamLayer, logs raft.LogSt
 // Logs returns the log store that raft must use with this Transport; see snapshotLog.
 func (t *Transport) Logs() raft.LogStore { return t.logs }
 
-// Start begins to pass requests on to r, which must have restored its snapshot.
+// Start starts to pass requests on to r, which must have restored its snapshot.
 func (t *Transport) Start(r *raft.Raft) {
 	t.local.started.Store(r)
 	t.wg.Go(t.consume)
@@ -249,12 +250,8 @@ func (l *localRaft) leads(term uint64, id raft.ServerID) bool {
 	if future.Error() != nil {
 		return false
 	}
-	for _, s := range future.Configuration().Servers {
-		if s.ID == id {
-			return true
-		}
-	}
-	return false
+	servers := future.Configuration().Servers
+	return slices.ContainsFunc(servers, func(s raft.Server) bool { return s.ID == id })
 }
 
 // follows reports whether this node is a follower in term.

@@ -21,7 +21,7 @@ import (
 const (
 	// damagedDir is the directory for damaged files. It contains those of the last damage.
 	damagedDir = "damaged"
-	// RebuildFile exists while a node is being rebuilt, also after a restart. Its text explains
+	// RebuildFile exists while a node is being rebuilt, even after a restart. Its text explains
 	// this to the operator.
 	RebuildFile = "REBUILD"
 	// catchingUpFile is an empty file. It exists while the log may lack entries that the node has
@@ -67,7 +67,7 @@ a lost node had is lost in that case.
 // nil if the votes are damaged.
 func quarantine(dir, node string, v *votes, d *damageError) error {
 	if isSoleVoter(dir, node) {
-		return fmt.Errorf("%w: %w; restore %s from a backup, or empty it to begin with nothing",
+		return fmt.Errorf("%w: %w; restore %s from a backup, or empty it to start with nothing",
 			ErrDamaged, d, dir)
 	}
 	text := fmt.Sprintf(rebuildText, d)

@@ -25,7 +25,7 @@
 // A node acknowledges an entry when its operating system has it. The entry then survives the
 // process, and so the loss of any minority of machines. An entry for which [Config].NeedsSync is
 // true is on disk, with everything before it, before it is acknowledged. The sync of other entries
-// begins 50 ms later, or 250 ms later if [Config].IsLazy is true for them. A machine that loses its
+// starts 50 ms later, or 250 ms later if [Config].IsLazy is true for them. A machine that loses its
 // power before that sync ends lacks entries that it had acknowledged, until the leader sends them
 // again. Committed entries are lost if this happens to a majority at the same time.
 //

@@ -11,7 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/shoalmq/shoal/cluster/internal/stopwatch"
+	"github.com/shoalmq/shoal/internal/base/clock"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/store/kv/diskspace"
 )
@@ -50,7 +50,7 @@ type Health struct {
 
 // pendingWrite is a write that is in progress.
 type pendingWrite struct {
-	watch stopwatch.Stopwatch
+	watch clock.Stopwatch
 	took  time.Duration // duration so far, without the time for which this process was suspended
 	limit time.Duration
 }

@@ -41,7 +41,7 @@ func openMonitored(t *testing.T, d faults.Disk) *monitoredLog {
 }
 
 // If the disk is full, StoreLogs returns an error and the entries are not in the log. They are
-// accepted when there is room again. Until a test write succeeds, the node reports the fault.
+// accepted when there is space again. Until a test write succeeds, the node reports the fault.
 func TestFullDiskRefusesEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := new(fullDisk)
@@ -97,7 +97,7 @@ func TestFullDiskUsesTheBallast(t *testing.T) {
 }
 
 // raft removes entries and stores others in their place. It does not handle an error there, so
-// StoreLogs waits until the disk has room instead of failing.
+// StoreLogs waits until the disk has space instead of failing.
 func TestReplacedEntriesWaitForRoom(t *testing.T) {
 	for name, from := range map[string]uint64{"end": 4, "all": 1} {
 		t.Run(name, func(t *testing.T) {
@@ -127,7 +127,7 @@ func TestReplacedEntriesWaitForRoom(t *testing.T) {
 	}
 }
 
-// After an I/O error the log stays unusable, even if the disk has room.
+// After an I/O error the log stays unusable, even if the disk has space.
 func TestBrokenLogStaysBroken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := openMonitored(t, faults.SoundDisk{})

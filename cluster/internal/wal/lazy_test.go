@@ -14,8 +14,7 @@ func TestLazyEntriesDelayNoOthers(t *testing.T) {
 		l, _ := openTestLog(t, t.TempDir())
 		l.isLazy = func(e *raft.Log) bool { return e.Index != 3 }
 		syncedAfter := func(d time.Duration) bool {
-			time.Sleep(d)
-			synctest.Wait()
+			synctest.Sleep(d)
 			l.mu.RLock()
 			defer l.mu.RUnlock()
 			return !l.dirty

@@ -21,7 +21,7 @@ import (
 //
 // StoreLogs writes entries to the operating system, which keeps them when the process is killed.
 // Only for some entries (Config.NeedsSync) does it wait until they, and all entries before them,
-// are on the disk. The sync of other entries begins after syncDelay, and a power cut before its end
+// are on the disk. The sync of other entries starts after syncDelay, and a power cut before its end
 // may lose them. This is the difference between the durabilities quorum and fsync.
 //
 // raft appends and replaces entries on one goroutine, deletes those that a snapshot has on another,
@@ -167,7 +167,7 @@ func segmentFiles(dir string) (names []string, err error) {
 func (l *diskLog) check(cut bool) error {
 	for i := 1; i < len(l.segments); i++ {
 		if s, before := l.segments[i], l.segments[i-1]; s.first != before.last()+1 {
-			return &damageError{s.path, fmt.Sprintf("it should begin after entry %d: files are missing",
+			return &damageError{s.path, fmt.Sprintf("it should start after entry %d: files are missing",
 				before.last())}
 		}
 	}
@@ -346,7 +346,7 @@ func (l *diskLog) scheduleSync(lazy bool) {
 	}
 }
 
-// addSegment begins a new segment. The caller holds write.
+// addSegment starts a new segment. The caller holds write.
 func (l *diskLog) addSegment(first uint64) (*segment, error) {
 	if tail := l.tail(); tail != nil {
 		if err := l.sync(tail); err != nil {
@@ -528,12 +528,11 @@ func (l *diskLog) Sync() error {
 	return nil
 }
 
-// The following functions remove entries: from the beginning if a snapshot has them, from the end
-// if the new leader has other entries, or all of them.
+// The following functions remove entries: from the start if a snapshot has them, from the end if
+// the new leader has other entries, or all of them.
 
-// DeleteRange implements raft.LogStore. It removes entries from the beginning or the end, or all of
-// them. Entries at the beginning may reappear after a restart, until their whole segment is
-// deleted.
+// DeleteRange implements raft.LogStore. It removes entries from the start or the end, or all of
+// them. Entries at the start may reappear after a restart, until their whole segment is deleted.
 func (l *diskLog) DeleteRange(from, to uint64) error {
 	l.write.Lock()
 	defer l.write.Unlock()

@@ -64,8 +64,8 @@ func entriesAt(index, n uint64) (logs []*raft.Log) {
 	return logs
 }
 
-// requireLog checks that l has exactly the entries in want. At its beginning it may also have some
-// that were already removed.
+// requireLog checks that l has exactly the entries in want. At its start it may also have some that
+// were already removed.
 func requireLog(t require.TestingT, l *diskLog, want []*raft.Log, once map[uint64]*raft.Log) {
 	first, err := l.FirstIndex()
 	require.NoError(t, err)
@@ -329,8 +329,8 @@ func BenchmarkStoreLogs(b *testing.B) {
 }
 
 // A node that lost its power in the middle of a large entry looks for entries after it. This must
-// not take long, whatever the entry has: at each of these bytes, an entry of 16 MiB could begin.
-// To compute the checksum of each would take hours, and so end in the timeout of go test.
+// not take long, whatever the entry has: at each of these bytes, an entry of 16 MiB could start. To
+// compute the checksum of each would take hours, and so end in the timeout of go test.
 func TestDiskLogOpensSoonAfterATornEntry(t *testing.T) {
 	data := appendRecord(nil, entryAt(1, 1, strings.Repeat("\x01", 18<<20)))
 	require.Equal(t, -1, findRecord(data[1:len(data)-1]))

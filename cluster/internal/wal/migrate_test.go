@@ -11,7 +11,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/codec"
 )
 
-// The votes and the log of an earlier version are converted once, also if the conversion was
+// The votes and the log of an earlier version are converted once, even if the conversion was
 // interrupted.
 func TestMigrateFromBolt(t *testing.T) {
 	for name, already := range map[string]uint64{"at once": 0, "interrupted": 2} {

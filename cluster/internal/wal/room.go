@@ -38,14 +38,14 @@ const roomFile = "room"
 
 func (b *Backlog) roomPath() string { return filepath.Join(filepath.Dir(b.path), roomFile) }
 
-// LoadRoom implements backlog.RoomFile.
+// LoadRoom implements limits.CapacityFile.
 func (b *Backlog) LoadRoom(context.Context) (int64, error) {
 	text, _ := os.ReadFile(b.roomPath())
 	bytes, _ := strconv.ParseInt(string(text), 10, 64)
 	return bytes, nil
 }
 
-// SaveRoom implements backlog.RoomFile.
+// SaveRoom implements limits.CapacityFile.
 func (b *Backlog) SaveRoom(_ context.Context, bytes int64) error {
 	return os.WriteFile(b.roomPath(), strconv.AppendInt(nil, bytes, 10), 0o600)
 }
@@ -66,8 +66,8 @@ func (s *Stores) CanMakeRoom() bool {
 	return diskspace.IsFull(s.Health.Fault()) && s.Backlog.Damage() == nil && s.Backlog.size() > 0
 }
 
-// MakeRoom is called before a snapshot of the leader is installed. That needs room twice: for its
-// file, and for the backlog in it. If there is room only without this node's backlog, MakeRoom
+// MakeRoom is called before a snapshot of the leader is installed. That needs space twice: for its
+// file, and for the backlog in it. If there is space only without this node's backlog, MakeRoom
 // deletes that, since the snapshot replaces it. It returns an error if that is not enough.
 //
 // If the snapshot then fails to arrive, nothing is lost: this node lacks committed entries, so it
@@ -82,8 +82,8 @@ func (s *Stores) MakeRoom(snapshot int64) error {
 		return nil
 	}
 	if have := s.Health.reserve.Usage().Free + b.size(); have < need {
-		return fmt.Errorf("%w: it needs %d MB, and the disk has room for %d MB; the node returns when "+
-			"clients have emptied their queues, or its disk has more room",
+		return fmt.Errorf("%w: it needs %d MB, and the disk has space for %d MB; the node returns when "+
+			"clients have emptied their queues, or its disk has more space",
 			diskspace.ErrFull, need/1e6, have/1e6)
 	}
 	b.mu.Lock()

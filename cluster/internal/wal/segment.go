@@ -19,7 +19,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/codec"
 )
 
-// A segment is a file with consecutive entries of raft's log. It begins with segmentMagic and the
+// A segment is a file with consecutive entries of raft's log. It starts with segmentMagic and the
 // index of its first entry in 8 bytes. Each entry consists of its length in 4 bytes, the CRC-32C of
 // the rest in 4 bytes, and then version, type, term, time, extensions and data.
 //
@@ -159,8 +159,8 @@ func allZero(b []byte) bool {
 	return true
 }
 
-// checkRecord returns the size of the record at the beginning of b. The error is errTorn if the
-// record is longer than b, and errChecksum if its contents are wrong.
+// checkRecord returns the size of the record at the start of b. The error is errTorn if the record
+// is longer than b, and errChecksum if its contents are wrong.
 func checkRecord(b []byte) (int, error) {
 	if len(b) < recordHeader {
 		return 0, errTorn
@@ -252,7 +252,7 @@ func (s *segment) size() int64 {
 // last returns the index of the last entry, or first-1 if there is none.
 func (s *segment) last() uint64 { return s.first + uint64(len(s.ends)) - 1 }
 
-// bounds returns the positions at which an entry begins and ends.
+// bounds returns the positions at which an entry starts and ends.
 func (s *segment) bounds(index uint64) (from, to int64) {
 	i := index - s.first
 	from = segmentHeader
@@ -370,11 +370,11 @@ func newFileOps(disk faults.Disk) fileOps {
 			if err := disk.Sync(); err != nil {
 				return &os.PathError{Op: "sync", Path: f.Name(), Err: err}
 			}
-			err := f.Sync()
-			if err == nil && cache != nil {
+			if cache != nil { // it decides what a power cut loses, so the real disk need not wait
 				cache.Clean(f.Name())
+				return nil
 			}
-			return err
+			return f.Sync()
 		},
 	}
 }

@@ -87,7 +87,7 @@ func (f *snapshotFiles) sweep() error {
 }
 
 // List implements raft.SnapshotStore. It returns only the newest snapshot. If raft cannot restore
-// that one, for example because a later version of the program has written it, raft would begin
+// that one, for example because a later version of the program has written it, raft would start
 // with an older one, although the entries between the two are deleted.
 func (f *snapshotFiles) List() ([]*raft.SnapshotMeta, error) {
 	all, err := f.SnapshotStore.List()
@@ -112,7 +112,7 @@ func (f *snapshotFiles) Create(version raft.SnapshotVersion, index, term uint64,
 	return &snapshotSink{SnapshotSink: sink, files: f}, nil
 }
 
-// useReserve makes room for so many bytes and the metadata, if the disk is full. Only a snapshot
+// useReserve makes space for so many bytes and the metadata, if the disk is full. Only a snapshot
 // lets the node delete its log and a drained backlog.
 func (f *snapshotFiles) useReserve(bytes int) {
 	if f.reserve != nil {
@@ -174,7 +174,7 @@ const largeSnapshot = 32 << 20
 func (f *snapshotFiles) dropLargeOlder() {
 	all, _ := f.SnapshotStore.List() // after an error, the next snapshot deletes it
 	if len(all) > 1 && all[1].Size > max(largeSnapshot, 2*all[0].Size) {
-		// The new name makes it incomplete at once, also if the node is killed now.
+		// The new name makes it incomplete at once, even if the node is killed now.
 		old := filepath.Join(f.dir, all[1].ID)
 		if os.Rename(old, old+tempSuffix) == nil {
 			_ = os.RemoveAll(old + tempSuffix) // otherwise sweep does
@@ -194,7 +194,7 @@ func (s *snapshotSink) end(err error) error {
 
 // raft's own store of snapshots has a checksum for the data of the state machine, but none for its
 // metadata: index, term and configuration. It ignores a snapshot that it cannot read. raft could
-// then begin with an earlier one, although the entries after that are deleted. So snapshots are
+// then start with an earlier one, although the entries after that are deleted. So snapshots are
 // checked before raft sees them.
 
 const (
@@ -317,7 +317,7 @@ func checkSnapshots(dir string,
 }
 
 // memorySnapshots has the last complete snapshot in memory. raft's own store replaces it when the
-// next one begins, so a follower could get a part of a snapshot.
+// next one starts, so a follower could get a part of a snapshot.
 type memorySnapshots struct {
 	mu   sync.Mutex
 	last *raft.InmemSnapshotStore

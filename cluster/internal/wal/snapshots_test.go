@@ -30,7 +30,7 @@ func (u *unreadable) Restore(r io.ReadCloser) error {
 	return errors.Join(err, r.Close())
 }
 
-// A node that cannot restore its newest snapshot does not begin with an older one, because the
+// A node that cannot restore its newest snapshot does not start with an older one, because the
 // entries between the two are deleted. raft would panic, or take the older state for the latest.
 func TestNodeDoesNotBeginWithAnOlderSnapshot(t *testing.T) {
 	s, err := openTestStores(t, testData(t, true, voters("c01", "c02", "c03")), nil)

@@ -13,14 +13,14 @@ import (
 	"time"
 
 	"github.com/gofrs/flock"
+	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
 	"github.com/shoalmq/shoal/cluster/internal/faults"
-	"github.com/shoalmq/shoal/cluster/internal/logbridge"
+	"github.com/shoalmq/shoal/internal/base/clusterapi"
 	"github.com/shoalmq/shoal/internal/base/release"
 	"github.com/shoalmq/shoal/internal/base/setting"
 	"github.com/shoalmq/shoal/internal/store/kv/diskspace"
-	"github.com/shoalmq/shoal/internal/store/logdir"
 )
 
 const (
@@ -176,7 +176,7 @@ func openDir(cfg Config) (s *Stores, v *votes, err error) {
 	}
 	l.isLazy = cfg.IsLazy
 	l.segmentSize = PartOfDisk(dir, segmentBytes, 64)
-	snapshots, err := openSnapshots(dir, disk, logbridge.HC(log))
+	snapshots, err := openSnapshots(dir, disk, RaftLogger(log))
 	if err == nil {
 		snapshots.reserve = reserve
 		err = migrateBolt(dir, v, l)
@@ -257,7 +257,7 @@ func checkComplete(dir string, foundVotes bool, v *votes, l *diskLog, snapshots 
 }
 
 // ownerFile contains the name of the node to which a data directory belongs, after a checksum.
-const ownerFile = logdir.OwnerFile
+const ownerFile = clusterapi.OwnerFile
 
 // claimDir keeps a node from using the data of another one, because it would then vote twice. The
 // caller has locked dir. If the file is missing or damaged, claimDir creates it.
@@ -289,4 +289,11 @@ func ownerLine(name string) string {
 
 func ownDir(log *slog.Logger) string {
 	return setting.Sprintf(log, "give every node a {Dir} of its own")
+}
+
+// RaftLogger returns a logger for raft that writes everything to l at Debug. A warning of raft, for
+// example about a failed heartbeat, is only a detail of an event that the cluster logs itself.
+func RaftLogger(l *slog.Logger) hclog.Logger {
+	debug := slog.NewLogLogger(l.Handler(), slog.LevelDebug)
+	return hclog.FromStandardLogger(debug, &hclog.LoggerOptions{Level: hclog.Debug})
 }

@@ -19,7 +19,7 @@ import (
 )
 
 // votes is a small file with what raft must never forget: the term, and for whom the node has voted
-// in it. It also has the identity of the cluster. The file begins with votesMagic and the CRC-32C
+// in it. It also has the identity of the cluster. The file starts with votesMagic and the CRC-32C
 // of the rest in 4 bytes. The rest is the number of values, and then each key and value after its
 // length. For each change, a new file is written, which replaces the old one when it is on the
 // disk. So the file is either complete, or known to be damaged.
@@ -83,7 +83,7 @@ func encodeVotes(values map[string][]byte) []byte {
 func decodeVotes(b []byte) (map[string][]byte, error) {
 	const head = len(votesMagic) + 4
 	if len(b) < head || string(b[:len(votesMagic)]) != votesMagic {
-		return nil, fmt.Errorf("it does not begin with %q", votesMagic)
+		return nil, fmt.Errorf("it does not start with %q", votesMagic)
 	}
 	body := b[head:]
 	if crc32.Checksum(body, castagnoli()) != binary.BigEndian.Uint32(b[len(votesMagic):]) {

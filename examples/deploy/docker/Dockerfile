@@ -7,7 +7,7 @@
 #
 #   docker run -p 127.0.0.1:1883:1883 -e SHOAL_AUTH_ALLOW_ANONYMOUS=true shoal:0.11
 #
-# /shoal is a single broker or a node, and /shoalctl operates it. /shoal-single is always a single broker.
+# /shoal is a single broker or a node, and /shoalctl operates it.
 # /usr/share/doc/shoal has the licence, the notices of all dependencies, and an SBOM.
 FROM golang:1.27 AS build
 WORKDIR /src
@@ -15,10 +15,9 @@ COPY go.mod go.sum ./
 RUN go mod download
 COPY . .
 RUN CGO_ENABLED=0 go build -trimpath -ldflags='-s -w' -o /out/ ./cmd/shoal ./cmd/shoalctl && \
-    CGO_ENABLED=0 go build -trimpath -ldflags='-s -w' -o /out/shoal-single ./examples/single && \
     mkdir -p /out/data
 RUN go run ./packaging/notices -out /out/doc -version "$(/out/shoal -version | sed 's/^shoal //; s/,.*//')" \
-    ./cmd/shoal ./cmd/shoalctl ./examples/single && \
+    ./cmd/shoal ./cmd/shoalctl && \
     cp LICENSE /out/doc/
 
 FROM scratch
@@ -26,7 +25,7 @@ FROM scratch
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build /usr/share/doc/ca-certificates/copyright /usr/share/doc/ca-certificates/
 COPY --from=build /out/doc /usr/share/doc/shoal
-COPY --from=build /out/shoal /out/shoalctl /out/shoal-single /
+COPY --from=build /out/shoal /out/shoalctl /
 COPY --from=build --chown=65532:65532 /out/data /data
 USER 65532:65532
 WORKDIR /data

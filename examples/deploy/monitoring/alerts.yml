@@ -127,7 +127,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} refuses messages for clients that are away, or soon will. shoalctl clients shows the longest queues."
+          summary: "{{ $labels.instance }} refuses messages for offline clients, or soon will. shoalctl clients shows the longest queues."
       - alert: ShoalSharedLimitNear
         expr: shoal_shared_limit_used_ratio >= 0.8
         for: 1m

@@ -7,7 +7,7 @@ import "time"
 // send a reading now and then do not. So the acknowledgement of such a reading may linger until the
 // next commit is due. Its delivery does not wait for that, and any other wait ends it.
 
-// MaxLinger is the longest time from the beginning of one commit until the next one is due.
+// MaxLinger is the longest time from the start of one commit until the next one is due.
 const MaxLinger = 15 * time.Millisecond
 
 // LingerAfter returns that time for a message whose connection has sent nothing for a while. It is

@@ -10,7 +10,7 @@ import (
 )
 
 // Pending is an acknowledgement that is not sent yet. It counts what must happen first: other nodes
-// accept the message, the store has it, the replicated log has it. The count begins with 1, for the
+// accept the message, the store has it, the replicated log has it. The count starts with 1, for the
 // router. The router finishes that last, so that the Pending cannot complete early.
 type Pending struct {
 	left atomic.Int32

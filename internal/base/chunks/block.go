@@ -16,7 +16,7 @@ type block struct {
 	// bound is greater than the keys of the earlier blocks, and not greater than a key of this
 	// block. The bound of the first block is not used.
 	bound string
-	// The first key of each chunk begins with prefix, and abbreviated has the next eight bytes. A
+	// The first key of each chunk starts with prefix, and abbreviated has the next eight bytes. A
 	// search compares those, since the chunks of a large Map are not in the processor's cache.
 	prefix      string
 	abbreviated []uint64

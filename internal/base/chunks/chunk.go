@@ -40,7 +40,7 @@ func skip(chunk string, offset int) int {
 }
 
 // findEntry returns the offset of the last entry whose key is not greater than key, or else 0. It
-// begins at the offset from, if the key there is not too great.
+// starts at the offset from, if the key there is not too great.
 func findEntry(chunk, key string, from int) int {
 	if from > 0 && firstKey(chunk[from:]) > key {
 		from = 0

@@ -168,7 +168,7 @@ func (x *Index) candidates(topic string, yield func(filter []byte) bool) {
 // buffers has the memory in which Match builds the keys that it looks for.
 var buffers = sync.Pool{New: func() any { return new([256]byte) }}
 
-// match is candidates for the filters that begin with prefix, which has depth levels and a slash
+// match is candidates for the filters that start with prefix, which has depth levels and a slash
 // after each. rest has the remaining levels of the topic. match returns false if yield has.
 func (x *Index) match(prefix []byte, rest string, depth int, yield func([]byte) bool) bool {
 	for ; ; depth++ {
@@ -177,7 +177,7 @@ func (x *Index) match(prefix []byte, rest string, depth int, yield func([]byte) 
 			return true // a topic can have thousands of levels
 		}
 		level, after, hasMore := strings.Cut(rest, "/")
-		// A filter that begins with a wildcard matches no topic with "$" [MQTT-4.7.2-1].
+		// A filter that starts with a wildcard matches no topic with "$" [MQTT-4.7.2-1].
 		allowsWildcard := depth > 0 || !strings.HasPrefix(level, "$")
 		if allowsWildcard && x.hash[counted].Load() > 0 && !yield(append(prefix, '#')) {
 			return false

@@ -26,7 +26,8 @@ type Map struct {
 	blocks     []block // in the order of the keys; none is empty
 	generation uint64  // grows with each Snapshot
 	len, bytes int
-	// tail has the bytes of the last chunk that has grown at the end of the Map, and room for more.
+	// tail has the bytes of the last chunk that has grown at the end of the Map, and space for
+	// more.
 	tail []byte
 	// recent is the last result of find. Its chunk may be out of date, but only with the offset 0.
 	recent atomic.Uint64
@@ -103,8 +104,8 @@ func (m *Map) Put(key, value string) (old string, replaced bool) {
 }
 
 // append adds an entry after the last one, which is in the chunk at a position. It writes behind
-// that chunk if there is room, which no reader of the chunk can see. So a Map that is loaded in the
-// order of its keys copies each entry once, and has full chunks.
+// that chunk if there is space, which no reader of the chunk can see. So a Map that is loaded in
+// the order of its keys copies each entry once, and has full chunks.
 func (m *Map) append(at position, lengths []byte, key, value string) {
 	last := m.chunk(at)
 	full := ""
@@ -227,7 +228,7 @@ func (m *Map) From(first string) iter.Seq2[string, string] {
 	}
 }
 
-// seek returns the part of a chunk that begins with the first entry from a key on, or after it.
+// seek returns the part of a chunk that starts with the first entry from a key on, or after it.
 func (m *Map) seek(key string, skipsKey bool) string {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -254,7 +255,7 @@ func (m *Map) seek(key string, skipsKey bool) string {
 func (m *Map) chunk(at position) string { return m.blocks[at.block].chunks[at.chunk] }
 
 // find returns the last entry of a key's block whose key is not greater, or else the first entry of
-// that block. It begins at its last result if it can, since a key is often read and then written,
+// that block. It starts at its last result if it can, since a key is often read and then written,
 // or keys come in order.
 func (m *Map) find(key string) position {
 	recent := unpack(m.recent.Load())

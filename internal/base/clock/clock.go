@@ -4,9 +4,9 @@
 // It does not change when somebody sets the system clock. Users see the wall time, which is the
 // steady time plus the sum of all such changes, the correction.
 //
-// Both come from a Source, which reads the system clock once and then advances steadily, also
-// while the machine is suspended. So a restart makes the Source jump by the changes since it began.
-// The broker stores the correction, and subtracts it from a Source that has begun later.
+// Both come from a Source, which reads the system clock once and then advances steadily, even while
+// the machine is suspended. So a restart makes the Source jump by the changes since it started. The
+// broker stores the correction, and subtracts it from a Source that has started later.
 //
 // The broker also stores the steady time, every few seconds. If it starts with a clock that is
 // behind that time, the steady time goes on from there, so that nothing expired comes back.
@@ -16,21 +16,19 @@ import (
 	"encoding/binary"
 	"sync/atomic"
 	"time"
-
-	"github.com/shoalmq/shoal/internal/base/uptime"
 )
 
 // Source is the clock of a process, or the common clock of a cluster. All times in this package are
 // Unix nanoseconds.
 type Source struct {
 	Now func() int64
-	// Began returns when the Source has begun, by its own time. System reads the system clock. Both
-	// are nil for a cluster that does not tell, whose time is never corrected.
+	// Began returns when the Source has started, by its own time. System reads the system clock.
+	// Both are nil for a cluster that does not tell, whose time is never corrected.
 	Began, System func() int64
 	// At is Now for a caller that has just called time.Now. It is nil for a cluster.
 	At func(now time.Time) int64
 	// Simulation has the clocks of a simulated node. It is nil outside of tests.
-	Simulation uptime.Simulation
+	Simulation Simulation
 }
 
 // With these a test changes the clocks that Local reads. TestOffset sets the system clock, and
@@ -50,13 +48,13 @@ func system() int64 {
 	return time.Now().UnixNano() + int64(ahead)
 }
 
-// Local returns the Source of a process that has just begun.
+// Local returns the Source of a process that has just started.
 func Local() Source {
-	running := uptime.New(simulation)
+	running := NewUptime(simulation)
 	at := running.Began().UnixNano()
 	return Source{
 		Now:    func() int64 { return at + int64(running.Elapsed()) },
-		At:     func(now time.Time) int64 { return at + int64(running.ElapsedAt(now)) },
+		At:     func(now time.Time) int64 { return at + int64(running.elapsedAt(now)) },
 		Began:  func() int64 { return at },
 		System: system,
 	}
@@ -113,7 +111,7 @@ func (r *record) offsetsAt(now int64) (lead, correction int64) {
 		// Refresh after the record, and what has expired in that time must stay expired.
 		lead = most - int64(Refresh)
 	}
-	// Some machines begin with the wrong clock each time. If it is ahead, that looks like a long
+	// Some machines start with the wrong clock each time. If it is ahead, that looks like a long
 	// stop, so the shorter stop is assumed.
 	if r.Lead <= most {
 		lead = max(lead, r.Lead)

@@ -95,7 +95,7 @@ func TestSteadyTimeNeverGoesBack(t *testing.T) {
 	}
 }
 
-// The common time of a cluster may have begun long before the record of another one was stored.
+// The common time of a cluster may have started long before the record of another one was stored.
 func TestOlderSourceMakesNothingExpire(t *testing.T) {
 	m := &machine{system: 100 * hour}
 	older := m.start()

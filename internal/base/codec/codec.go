@@ -1,6 +1,6 @@
-// Package codec has the primitives of the binary records that the broker stores and that
-// nodes send each other: unsigned varints, and strings and byte slices behind their length.
-// Every record begins with a version byte of its own; that is its author's business.
+// Package codec has the primitives of the binary records that the broker stores and that nodes send
+// each other: unsigned varints, and strings and byte slices behind their length. Every record
+// starts with a version byte of its own; that is its author's business.
 package codec
 
 import (
@@ -149,6 +149,17 @@ func (r *Reader) Bytes() []byte {
 func (r *Reader) StringRef() string {
 	b := r.Bytes()
 	return unsafe.String(unsafe.SliceData(b), len(b))
+}
+
+// StringRefOf is StringRef for a string whose length the caller has read.
+func (r *Reader) StringRefOf(length uint64) string {
+	if length > uint64(len(r.b)) {
+		r.Fail()
+		return ""
+	}
+	s := unsafe.String(unsafe.SliceData(r.b), int(length))
+	r.b = r.b[length:]
+	return s
 }
 
 // String reads a string, copied.

@@ -52,7 +52,7 @@ func isOfDatabase(err error) bool {
 
 // IsUndecided is IsTemporary for the answer to a question about a client. Any I/O error counts
 // there. It does not for a hook that gets a message, because a decoder returns io.EOF for a bad
-// payload, which would then be repeated for ever.
+// payload, which would then be repeated forever.
 func IsUndecided(err error) bool {
 	if err == nil || IsTemporary(err) {
 		return err != nil

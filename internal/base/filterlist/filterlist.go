@@ -79,8 +79,8 @@ func (x Index) For(topic string) iter.Seq[int] {
 	}
 }
 
-// Below returns a TopicFilter for all names that begin with the complete levels of head. If there
-// are none, it returns "", which also stands for the names that begin with '$'.
+// Below returns a TopicFilter for all names that start with the complete levels of head. If there
+// are none, it returns "", which also stands for the names that start with '$'.
 func Below(head string) string {
 	if i := strings.LastIndexByte(head, '/'); i >= 0 {
 		return head[:i+1] + "#"

@@ -55,7 +55,7 @@ func shapeOf(filter string) string {
 }
 
 // appendTo appends the positions of the filters that overlap filter, in no order. It lets a
-// wildcard match a first level that begins with '$' too. It stops once found is longer than most.
+// wildcard match a first level that starts with '$' too. It stops once found is longer than most.
 func (x *overlaps) appendTo(found []int, filter string, most int) []int {
 	levels := strings.Split(filter, "/")
 	for _, shape := range x.shapes {

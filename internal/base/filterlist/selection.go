@@ -17,7 +17,7 @@ func NewSelection(filters []string) Selection {
 	return Selection{filters, New(len(filters), func(i int) string { return filters[i] })}
 }
 
-// has reports whether a subscription is selected. Its filter may begin with "$share/NAME/".
+// has reports whether a subscription is selected. Its filter may start with "$share/NAME/".
 func (s Selection) has(filter string) bool {
 	if len(s.filters) == 0 {
 		return true

@@ -15,7 +15,7 @@ import (
 func Call(log *slog.Logger, fn func() error) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
-			log.Error("panic in a function of the program", "panic", p, "stack", string(debug.Stack()))
+			log.Error("panic in a function of the application", "panic", p, "stack", string(debug.Stack()))
 			err = fmt.Errorf("panic: %v", p)
 		}
 	}()

@@ -9,7 +9,7 @@ import (
 
 // Supervisor restarts a function of the program, such as a service or a bridge, after each failure.
 type Supervisor struct {
-	// The pause before a restart doubles from FirstPause up to LongestPause. It begins anew once
+	// The pause before a restart doubles from FirstPause up to LongestPause. It starts anew once
 	// the function has run for LongestPause.
 	FirstPause, LongestPause time.Duration
 	// Failed is told of each error, and of the pause that follows.

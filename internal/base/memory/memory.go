@@ -25,7 +25,7 @@ type Budget struct {
 	free func()
 	now  atomic.Uint64
 	over atomic.Bool
-	// wanted is the number of bytes for which there was no room since the last measurement.
+	// wanted is the number of bytes for which there was no space since the last measurement.
 	wanted atomic.Uint64
 	asked  time.Time // when the garbage collector was last run
 

@@ -5,6 +5,8 @@ import (
 	"runtime"
 	"sync"
 	"sync/atomic"
+
+	"github.com/shoalmq/shoal/internal/base/syncx"
 )
 
 // Nearly every broker has a limit, and most stay far below it. Measuring would wake an idle process
@@ -51,11 +53,4 @@ func (b *Budget) isNeeded() bool {
 
 // AwaitNeed waits until the process has come near enough to a limit that the memory must be
 // watched. It returns false if ctx ends first.
-func (b *Budget) AwaitNeed(ctx context.Context) bool {
-	select {
-	case <-b.needed:
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}
+func (b *Budget) AwaitNeed(ctx context.Context) bool { return syncx.Await(ctx, b.needed) == nil }

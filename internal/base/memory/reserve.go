@@ -7,17 +7,17 @@ import (
 )
 
 // A Budget that is over refuses every client. If what clients have left behind could take it there,
-// it would stay over when they have gone, also after a restart. So the last part of the limit is a
+// it would stay over when they have gone, even after a restart. So the last part of the limit is a
 // reserve for connections and for messages on their way. What would stay is refused before that.
 
 const (
-	// lastingShare is the percentage of the limit that live objects take when the reserve begins.
+	// lastingShare is the percentage of the limit that live objects take when the reserve starts.
 	lastingShare = 65
 	// farShare is the further percentage for FarInReserve.
 	farShare = 5
 	// collectorShare is the percentage of the limit at which the garbage collector should run.
 	collectorShare = 80
-	// recountInterval is the shortest time between two collections that only look for room.
+	// recountInterval is the shortest time between two collections that only look for space.
 	recountInterval = 5 * time.Second
 	// messageShare is the limit divided by the largest message. A message that becomes a dead
 	// letter needs about 12 times its size: for the packet, the store, the bridge's request and the
@@ -71,7 +71,7 @@ func (b *Budget) room() int64 {
 	return limit/100*b.lasting - b.liveWithoutHeld() - b.expected.Load()
 }
 
-// Room returns how many bytes may be added before the reserve begins. If that seems to be less than
+// Room returns how many bytes may be added before the reserve starts. If that seems to be less than
 // wanted, it runs the garbage collector first.
 func (b *Budget) Room(wanted int64) int64 {
 	if b.room() < wanted {
@@ -80,7 +80,7 @@ func (b *Budget) Room(wanted int64) int64 {
 	return max(0, b.room())
 }
 
-// LargestMessage returns the size of the largest message that a memory limit has room for. A limit
+// LargestMessage returns the size of the largest message that a memory limit has space for. A limit
 // of 0 is none.
 func LargestMessage(limit int64) uint32 {
 	if limit <= 0 {

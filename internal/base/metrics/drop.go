@@ -2,6 +2,11 @@ package metrics
 
 import "github.com/shoalmq/shoal/packets"
 
+// A new reason to drop a message is defined here: give it a constant, and a row in Drops. The
+// metrics, the log, the status, traces and hooks then report it whenever the code calls
+// monitor.Drops.Drop, or Refuse if the publisher is told. TestDropReasons in the root package
+// requires its public constant and, if it alerts, its name in the example of an alert rule.
+
 // DropReason is the internal form of shoal.DropReason, which has the documentation.
 type DropReason string
 
@@ -25,9 +30,66 @@ const (
 	DropOverLimit     DropReason = "over_limit"
 	DropOffline       DropReason = "offline"
 	DropCleared       DropReason = "cleared"
+	DropReplaced      DropReason = "replaced"
 
 	DropDeadLettersFull DropReason = "dead_letters_full"
 )
+
+// DropInfo says how operators learn of the drops for one reason.
+type DropInfo struct {
+	// Setting is what the warning in the log names as the cause. It is "" for drops that a client or
+	// the application has asked for, which get no warning.
+	Setting string
+	// Alerts says that the reason is in the alert rule. Its series then starts at 0, because rate()
+	// does not see the first value of a series as an increase.
+	Alerts bool
+}
+
+// MemorySetting names the limit of memory.
+const MemorySetting = "WithMemoryLimit (limits.memory)"
+
+// Drops has a row for each DropReason.
+var Drops = map[DropReason]DropInfo{
+	DropExpired:      {},
+	DropSessionEnded: {},
+	DropIntercepted:  {},
+	DropOffline:      {},
+	DropCleared:      {},
+	DropReplaced:     {},
+
+	DropTooLarge:      {Setting: "the Maximum Packet Size in the client's CONNECT"},
+	DropNotServing:    {Setting: "the lease of this node"},
+	DropNotAuthorized: {Setting: "the access rules"},
+	DropRateLimited:   {Setting: "WithRateLimits (limits.publishes-per-client)"},
+	DropRefused: {
+		Setting: "the reason code in the client's acknowledgement; a bridge keeps a dead letter",
+	},
+	DropOverLimit: {
+		Setting: "Limits.TopicLevels, TopicLength and UserProperties (limits.topic-levels, …), " +
+			"or the size that a cluster stores (maximum-packet-size)",
+	},
+
+	DropMemory:        {Alerts: true, Setting: MemorySetting},
+	DropStoreAway:     {Alerts: true, Setting: "the Storage, which fails"},
+	DropPeerQueueFull: {Alerts: true, Setting: "the speed of the link to another node"},
+	DropQueueFull: {
+		Alerts: true,
+		Setting: "Limits.QueuedMessages and QueuedBytes (limits.queued-messages and " +
+			"queued-bytes), or the limits of its user",
+	},
+	DropSlowConsumer: {
+		Alerts:  true,
+		Setting: "Limits.QoS0Bytes and QoS0Wait (limits.qos0-wait); the client reads too slowly",
+	},
+	DropBrokerFull: {
+		Alerts: true, Setting: "WithTotalLimits (limits.total), or the limits of a tenant",
+	},
+	DropBacklogFull: {
+		Alerts:  true,
+		Setting: "WithBacklogLimit (limits.backlog-bytes), or a disk that is nearly full",
+	},
+	DropDeadLettersFull: {Alerts: true, Setting: "WithDeadLetterLimits (limits.dead-letter-bytes)"},
+}
 
 // DroppedEvent is the internal form of shoal.DroppedEvent, which has the documentation.
 type DroppedEvent struct {
@@ -38,7 +100,7 @@ type DroppedEvent struct {
 }
 
 // DropFilter is an observer of drops that needs only some of them. A drop that no observer wants
-// takes no room in the queue of events. WantsDrop is called under the lock of a session, so only
+// takes no space in the queue of events. WantsDrop is called under the lock of a session, so only
 // the packages of this module can implement it.
 type DropFilter interface {
 	WantsDrop(e DroppedEvent) bool

@@ -2,7 +2,7 @@ package metrics
 
 import "time"
 
-// NamedQueue describes the queue of a subscription with a Name, on the node that has its session.
+// NamedQueue describes the queue of a durable subscription, on the node that has its session.
 type NamedQueue struct {
 	Name      string
 	Open      bool // the program reads it

@@ -54,7 +54,7 @@ type segment struct {
 // Len returns the number of bytes in the Buffer.
 func (b *Buffer) Len() int { return b.n }
 
-// Reserve returns the current chunk with room for n more bytes. The caller must append at most n
+// Reserve returns the current chunk with space for n more bytes. The caller must append at most n
 // bytes to it, and pass the result to Commit before any other call.
 func (b *Buffer) Reserve(n int) []byte {
 	if cap(b.tail)-len(b.tail) >= n {
@@ -75,8 +75,8 @@ func (b *Buffer) Reserve(n int) []byte {
 	return b.tail
 }
 
-// Commit adds what the caller has appended to the slice of Reserve: either a packet, or the
-// beginning of one that AppendShared completes.
+// Commit adds what the caller has appended to the slice of Reserve: either a packet, or the start
+// of one that AppendShared completes.
 func (b *Buffer) Commit(tail []byte) {
 	n := len(tail) - len(b.tail)
 	if b.Max > 0 && int64(n) > int64(b.Max) {

@@ -25,7 +25,7 @@ type Pool struct {
 // hugeIndex returns the index in Pool.huge for n bytes, which are more than LargeChunk.
 func hugeIndex(n int) int { return bits.Len(uint(n-1)/LargeChunk) - 1 }
 
-// Get returns an empty slice with room for at least n bytes. The caller returns it with Put.
+// Get returns an empty slice with space for at least n bytes. The caller returns it with Put.
 func (p *Pool) Get(n int) []byte {
 	if n <= SmallChunk {
 		if a, ok := p.small.Get().(*[SmallChunk]byte); ok {

@@ -8,7 +8,7 @@
 // than MaxDelay.
 //
 // The delays are calculated in advance. No publisher waits for an event, so clients that wait for
-// each other cannot block each other for ever.
+// each other cannot block each other forever.
 //
 // The package also measures the Rate of a subscriber, which limits its messages in flight.
 package pace

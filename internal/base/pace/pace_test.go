@@ -96,8 +96,7 @@ func TestWheel(t *testing.T) {
 		}
 		synctest.Wait()
 		require.GreaterOrEqual(t, w.Held(), 4)
-		time.Sleep(3 * MaxDelay)
-		synctest.Wait()
+		synctest.Sleep(3 * MaxDelay)
 		require.Equal(t, []int{2, 1, 0, 3, 4}, got)
 		for i, want := range []time.Duration{step, 10 * step, 50 * step, MaxDelay, MaxDelay} {
 			require.InDelta(t, want, at[i], float64(step))
@@ -106,8 +105,7 @@ func TestWheel(t *testing.T) {
 		w.Hold(5, MaxDelay) // after a pause
 		time.Sleep(MaxDelay / 2)
 		w.Hold(6, MaxDelay)
-		time.Sleep(MaxDelay/2 + 2*step)
-		synctest.Wait()
+		synctest.Sleep(MaxDelay/2 + 2*step)
 		require.Equal(t, 5, got[len(got)-1])
 		cancel()
 		<-done

@@ -56,7 +56,7 @@ func (p *Progress) Start(now int64) {
 // IsStarting reports whether Start has been called within the last few seconds.
 func (p *Progress) IsStarting(now int64) bool { return now < p.last }
 
-// CaughtUp records that the queue has room again for some time.
+// CaughtUp records that the queue has space again for some time.
 func (p *Progress) CaughtUp() { p.behind, p.full = 0, 0 }
 
 // IsStalled reports whether the subscriber had stopped at the last Look.
@@ -126,7 +126,7 @@ func (p *Progress) Delay(messages int, now int64) (time.Duration, bool) {
 }
 
 // Pressure is what a queue asks of the publisher of a message. The zero value is for a queue that
-// has room.
+// has space.
 type Pressure struct {
 	// Delay is how long the publisher's acknowledgement must be delayed, whether the queue took the
 	// message or not.

@@ -72,7 +72,7 @@ func (p *probe) connect() error {
 	option.DisableCache = true
 	option.PipelineMultiplex = -1
 	option.ReadBufferEachConn, option.WriteBufferEachConn = probeBuffer, probeBuffer
-	// The next attempt begins with another sentinel, since this one may be silent.
+	// The next attempt starts with another sentinel, since this one may be silent.
 	p.option.InitAddress = slices.Concat(option.InitAddress[1:], option.InitAddress[:1])
 	client, err := rueidis.NewClient(option)
 	if err == nil {

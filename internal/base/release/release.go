@@ -5,10 +5,11 @@ import (
 	"fmt"
 	"runtime"
 	"runtime/debug"
+	"strings"
 	"sync"
 )
 
-// FormatLevel is the newest level of the stored and transmitted formats; see package level.
+// FormatLevel is the newest level of the stored and transmitted formats; see package format.
 const FormatLevel = 11
 
 // LevelError refuses stored data whose format level is later than FormatLevel.
@@ -27,11 +28,13 @@ const (
 	OldestLevel = 10
 )
 
+// Number is this release. A build that has no tag of its own reports it, together with its commit.
+const Number = "0.11.0"
+
 // version is set by the linker in packaging/dist.sh, so that a program and its package agree.
 var version string
 
-// Version returns the version of this module in the running program, or "(devel)" if it is
-// unknown.
+// Version returns the version of this module in the running program.
 func Version() string { return findVersion() }
 
 // findVersion runs once, because it parses the list of all modules.
@@ -41,13 +44,26 @@ var findVersion = sync.OnceValue(func() string {
 	}
 	if info, ok := debug.ReadBuildInfo(); ok {
 		for _, m := range append(info.Deps, &info.Main) {
-			if m.Path == "github.com/shoalmq/shoal" && m.Version != "" {
-				return m.Version
+			if m.Path == "github.com/shoalmq/shoal" {
+				return fromModule(m.Version)
 			}
 		}
 	}
-	return "(devel)"
+	return fromModule("")
 })
+
+// fromModule returns the version for what the go command has recorded. In a repository without
+// tags, that is v0.0.0 with the time and the hash of the commit.
+func fromModule(recorded string) string {
+	commit, isUntagged := strings.CutPrefix(recorded, "v0.0.0-")
+	switch {
+	case recorded == "", recorded == "(devel)", strings.HasPrefix(commit, "00010101"):
+		return "v" + Number
+	case isUntagged:
+		return "v" + Number + "+git" + strings.NewReplacer("-", ".", "+", ".").Replace(commit)
+	}
+	return recorded
+}
 
 // Describe returns what the programs print as their version.
 func Describe() string {

@@ -1,5 +1,6 @@
 // Package setting lets a remedy name a setting in the words of whoever has to change it. The
-// library says "Bootstrap", and the server "-raft-bootstrap".
+// library says "Bootstrap", and the server "-raft-bootstrap". It also parses durations, and
+// helps to suggest what a mistyped name was meant to be.
 package setting
 
 import (

@@ -10,7 +10,7 @@ import (
 const listingTime = time.Minute
 
 // Listing keeps the sorted keys of a list that has no index, while somebody reads that list page by
-// page. Otherwise each page would take a pass over the whole list. It has room for the keys of one
+// page. Otherwise each page would take a pass over the whole list. It has space for the keys of one
 // query, so readers who take turns cause such passes.
 //
 // The keys are never older than the first page of the reader who gets them. So they include each

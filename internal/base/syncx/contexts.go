@@ -79,7 +79,7 @@ func (l *Contexts) IsOver() bool {
 	return l.over
 }
 
-// End ends all contexts, also those that are created later.
+// End ends all contexts, including those that are created later.
 func (l *Contexts) End() {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -6,9 +6,9 @@ import (
 	"sync/atomic"
 )
 
-// InFlight waits for operations that have begun, such as the routing of messages, without a lock
+// InFlight waits for operations that have started, such as the routing of messages, without a lock
 // around them. There are two counters. An operation counts in the one that is current when it
-// begins, and Wait switches to the other one and waits until the first is 0.
+// starts, and Wait switches to the other one and waits until the first is 0.
 type InFlight struct {
 	phase  atomic.Uint32
 	active [2]atomic.Int64
@@ -22,7 +22,7 @@ func (f *InFlight) Init() {
 	f.turn = make(chan struct{}, 1)
 }
 
-// Enter counts an operation that begins. The result is for Leave.
+// Enter counts an operation that starts. The result is for Leave.
 func (f *InFlight) Enter() uint32 {
 	for {
 		p := f.phase.Load()
@@ -68,7 +68,7 @@ func (f *InFlight) drain(ctx context.Context, phase uint32) error {
 	return nil
 }
 
-// PendingCount counts operations in progress. Unlike with a sync.WaitGroup, one may begin while
+// PendingCount counts operations in progress. Unlike with a sync.WaitGroup, one may start while
 // another goroutine waits.
 type PendingCount struct {
 	mu   sync.Mutex
@@ -76,7 +76,7 @@ type PendingCount struct {
 	none Broadcast
 }
 
-// Add counts an operation that begins.
+// Add counts an operation that starts.
 func (c *PendingCount) Add() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -158,7 +158,7 @@ func (t *Timeout) resume(suspendedAt time.Time) {
 	}
 }
 
-// WaitInLine adds an element to places as soon as there is room, unless ctx ends first. If ctx is
+// WaitInLine adds an element to places as soon as there is space, unless ctx ends first. If ctx is
 // derived from a Timeout, the wait does not count against that.
 func WaitInLine(ctx context.Context, places chan struct{}) error {
 	select {

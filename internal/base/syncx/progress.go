@@ -2,7 +2,7 @@ package syncx
 
 import "slices"
 
-// This file follows numbered pieces of work, such as batches of messages, that begin in
+// This file follows numbered pieces of work, such as batches of messages, that start in
 // order and finish in any order.
 
 // Progress knows which pieces have finished. It needs memory only for those that have not. The
@@ -17,7 +17,7 @@ type Progress struct {
 // finished.
 func ProgressAfter(last uint64) Progress { return Progress{last: last} }
 
-// Begin begins the next piece, and returns its number.
+// Begin starts the next piece, and returns its number.
 func (p *Progress) Begin() uint64 {
 	p.last++
 	p.open = append(p.open, p.last)
@@ -43,11 +43,11 @@ func (p *Progress) Finish(number uint64) bool {
 	return true
 }
 
-// Last returns the number of the last piece that has begun.
+// Last returns the number of the last piece that has started.
 func (p *Progress) Last() uint64 { return p.last }
 
-// Open returns the pieces that have begun and not finished, in order. The slice is valid until the
-// next call of Begin or Finish.
+// Open returns the pieces that have started and not finished, in order. The slice is valid until
+// the next call of Begin or Finish.
 func (p *Progress) Open() []uint64 { return p.open }
 
 // Through returns the last number up to which all pieces have finished.

@@ -28,14 +28,7 @@ func (b *SetBatcher[T]) Add(item T) {
 }
 
 // Wait returns true when there may be items, and false when ctx ends.
-func (b *SetBatcher[T]) Wait(ctx context.Context) bool {
-	select {
-	case <-b.wake:
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}
+func (b *SetBatcher[T]) Wait(ctx context.Context) bool { return Await(ctx, b.wake) == nil }
 
 // Added is Wait for a select statement: the channel has an element when there may be items.
 func (b *SetBatcher[T]) Added() <-chan struct{} { return b.wake }

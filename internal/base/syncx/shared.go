@@ -15,8 +15,8 @@ type Shared struct {
 	done  uint64        // the last call that has succeeded; guarded by turn
 }
 
-// Do returns nil when a call of fn has succeeded that began after Do was called, on this goroutine
-// or another. Otherwise it returns the error of its own call, or that of ctx.
+// Do returns nil when a call of fn has succeeded that started after Do was called, on this
+// goroutine or another. Otherwise it returns the error of its own call, or that of ctx.
 func (s *Shared) Do(ctx context.Context, fn func(context.Context) error) error {
 	s.once.Do(func() { s.turn = make(chan struct{}, 1) })
 	before := s.begun.Load()

@@ -15,6 +15,26 @@ func Notify(wake chan<- struct{}) {
 	}
 }
 
+// Await receives one value from ch, or returns the error of ctx if that ends first.
+func Await[T any](ctx context.Context, ch <-chan T) error {
+	select {
+	case <-ch:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// IsClosed reports whether a channel on which nobody sends has been closed.
+func IsClosed(ch <-chan struct{}) bool {
+	select {
+	case <-ch:
+		return true
+	default:
+		return false
+	}
+}
+
 // Sleep waits for d. It returns false if ctx has ended.
 func Sleep(ctx context.Context, d time.Duration) bool {
 	timer := time.NewTimer(d)
@@ -59,10 +79,8 @@ func (b *Broadcast) Until(ctx context.Context, mu sync.Locker, done func() bool)
 		}
 		changed := b.Next()
 		mu.Unlock()
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return ctx.Err()
+		if err := Await(ctx, changed); err != nil {
+			return err
 		}
 	}
 }
@@ -87,14 +105,7 @@ func (b *Batcher[T]) Add(item T) {
 }
 
 // Wait returns true when there may be items, and false when ctx ends.
-func (b *Batcher[T]) Wait(ctx context.Context) bool {
-	select {
-	case <-b.wake:
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}
+func (b *Batcher[T]) Wait(ctx context.Context) bool { return Await(ctx, b.wake) == nil }
 
 // Added is Wait for a select statement: the channel has an element when there may be items.
 func (b *Batcher[T]) Added() <-chan struct{} { return b.wake }

@@ -29,7 +29,7 @@ func PEM(path string, data []byte) ([]byte, error) {
 				clean.WriteString(strings.TrimSpace(l) + "\n")
 			}
 			if block, _ := pem.Decode(clean.Bytes()[start:]); block == nil {
-				return nil, fmt.Errorf("%s:%d: the PEM block that begins here is damaged or "+
+				return nil, fmt.Errorf("%s:%d: the PEM block that starts here is damaged or "+
 					"incomplete; copy it again", path, line)
 			}
 		}

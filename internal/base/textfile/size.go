@@ -58,7 +58,7 @@ func Limit(text string, isSize bool) (int64, error) {
 
 var thousands = regexp.MustCompile(`^([1-9]\d{0,2})\.(\d{3})( ?[a-zA-Z]{1,3})?$`)
 
-// CheckPoint returns an error for a number such as 25.000, which may have a unit. Its point begins
+// CheckPoint returns an error for a number such as 25.000, which may have a unit. Its point starts
 // a fraction in some countries, and separates thousands in others.
 func CheckPoint(text string) error {
 	m := thousands.FindStringSubmatch(text)

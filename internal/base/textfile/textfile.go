@@ -39,8 +39,8 @@ func Read(path string) (string, error) {
 	return Decode(data), err
 }
 
-// Decode converts UTF-16 to UTF-8 and all line ends to LF. It removes byte order marks, also those
-// at the start of a later line, where they remain when files are concatenated.
+// Decode converts UTF-16 to UTF-8 and all line ends to LF. It removes byte order marks, including
+// those at the start of a later line, where they remain when files are concatenated.
 func Decode(data []byte) string {
 	text := strings.ReplaceAll(toUTF8(data), "\r\n", "\n")
 	text = strings.ReplaceAll(text, "\r", "\n")
@@ -48,7 +48,7 @@ func Decode(data []byte) string {
 }
 
 // toUTF8 removes a byte order mark, and converts UTF-16, which Windows PowerShell writes by
-// default. A binary secret may begin like UTF-16, so data counts as that only if its length is
+// default. A binary secret may start like UTF-16, so data counts as that only if its length is
 // even, and it has the zero byte of an ASCII character.
 func toUTF8(data []byte) string {
 	if len(data)%2 != 0 || bytes.IndexByte(data, 0) < 0 {

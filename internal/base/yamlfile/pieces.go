@@ -78,7 +78,7 @@ func cutBlock(text string) (parts []string, end int) {
 	return append(parts, text[start:end]), end
 }
 
-// valueInLine returns the value of the key that begins a line of a mapping without braces, or nil.
+// valueInLine returns the value of the key that starts a line of a mapping without braces, or nil.
 func valueInLine(n *yaml.Node, line int) *yaml.Node {
 	if n == nil || n.Kind != yaml.MappingNode || n.Style != 0 {
 		return nil

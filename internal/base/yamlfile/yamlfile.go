@@ -23,7 +23,7 @@ const maxProblems = 20
 // maxEntries limits the values of a file, each of which takes hundreds of bytes in its tree.
 const maxEntries = 4_000_000
 
-// entriesIn counts the characters that can begin or separate the values of a file.
+// entriesIn counts the characters that can start or separate the values of a file.
 func entriesIn(text string) (n int) {
 	for _, mark := range []string{"\n", ",", "[", "{", "- ", "? "} {
 		n += strings.Count(text, mark)
@@ -32,7 +32,7 @@ func entriesIn(text string) (n int) {
 }
 
 // Parse returns the top node of the only document in a file, or nil if the file has no content.
-// Errors begin with path and the line.
+// Errors start with path and the line.
 func Parse(path string, data []byte) (*yaml.Node, error) {
 	text := textfile.Decode(data)
 	lines := otherLineEnds.Replace(text)
@@ -60,7 +60,7 @@ func Parse(path string, data []byte) (*yaml.Node, error) {
 			return nil, f.syntaxError(err)
 		case IsNull(doc.Content[0]):
 		case root != nil:
-			return nil, fmt.Errorf("%s:%d: a second document begins here; remove the line ---",
+			return nil, fmt.Errorf("%s:%d: a second document starts here; remove the line ---",
 				path, doc.Line)
 		default:
 			root = doc.Content[0]
@@ -68,7 +68,7 @@ func Parse(path string, data []byte) (*yaml.Node, error) {
 	}
 }
 
-// otherLineEnds converts the characters at which the parser also begins a new line.
+// otherLineEnds converts the characters at which the parser also starts a new line.
 var otherLineEnds = strings.NewReplacer("\u0085", "\n", "\u2028", "\n", "\u2029", "\n")
 
 // IsNull reports whether n has no value.
@@ -150,7 +150,7 @@ func (f *file) syntaxError(err error) error {
 		indentation := l[:len(l)-len(strings.TrimLeft(l, " \t"))]
 		switch {
 		case len(anchor) == 2 && strings.Contains(l, "*"+anchor[1]): // the name may be a password
-			return fmt.Errorf("%s:%d: a value that begins with * must be in quotes", f.path, i+1)
+			return fmt.Errorf("%s:%d: a value that starts with * must be in quotes", f.path, i+1)
 		case strings.Contains(indentation, "\t") && i+1 >= line &&
 			(i+1 <= line+1 || strings.Contains(text, "tab character")):
 			return fmt.Errorf("%s:%d: the line is indented with a tab; use spaces", f.path, i+1)
@@ -171,7 +171,7 @@ func (f *file) findAliases(n *yaml.Node) {
 // check checks n and all nodes below it.
 func (f *file) check(n *yaml.Node) {
 	if f.hasTag(n) {
-		f.wrong(n, "tags are not supported; a value that begins with ! must be in quotes")
+		f.wrong(n, "tags are not supported; a value that starts with ! must be in quotes")
 	}
 	if n.Kind == yaml.ScalarNode && n.Style == 0 {
 		f.checkPlain(n)
@@ -194,8 +194,8 @@ var (
 	tagInSource = regexp.MustCompile(`^(&\S+\s+)?!`)
 )
 
-// hasTag reports whether YAML has taken the beginning of a value for a tag. The parser drops a
-// single ! without a trace, so only the source shows it.
+// hasTag reports whether YAML has taken the start of a value for a tag. The parser drops a single !
+// without a trace, so only the source shows it.
 func (f *file) hasTag(n *yaml.Node) bool {
 	if n.Style&yaml.TaggedStyle != 0 {
 		return !standardTag.MatchString(n.Tag)
@@ -214,7 +214,7 @@ func (f *file) checkPlain(n *yaml.Node) {
 	case n.Value == "" && f.behind(n) == "#":
 		f.wrong(n, bareWildcard)
 	case strings.ContainsRune("“”„‘’", first):
-		f.wrong(n, `the value begins with a typographic quotation mark; use " or '`)
+		f.wrong(n, `the value starts with a typographic quotation mark; use " or '`)
 	case textfile.Invisible(first):
 		f.wrong(n, invisible, first)
 	case textfile.Invisible(last):
@@ -224,7 +224,7 @@ func (f *file) checkPlain(n *yaml.Node) {
 
 var (
 	secretKey = regexp.MustCompile(`(password|secret|token|hash-key)$`)
-	// oneWordComment matches what is more likely a secret that begins with # than a comment.
+	// oneWordComment matches what is more likely a secret that starts with # than a comment.
 	oneWordComment = regexp.MustCompile(`^#\S+$`)
 )
 

@@ -6,11 +6,7 @@ import (
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
-	"github.com/shoalmq/shoal/internal/broker/ownqueue"
-	"github.com/shoalmq/shoal/internal/broker/reserved"
-	"github.com/shoalmq/shoal/internal/broker/rights"
-	"github.com/shoalmq/shoal/internal/broker/sharerules"
-	"github.com/shoalmq/shoal/internal/broker/streamname"
+	"github.com/shoalmq/shoal/internal/state/naming"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -23,7 +19,7 @@ var ErrMayNotRead = &errs.Error{
 // ErrReservedTopic refuses the topics of the broker, and those of another tenant.
 var ErrReservedTopic = &errs.Error{
 	ReasonCode: packets.NotAuthorized,
-	Reason:     "topics that begin with " + ownqueue.Prefix + " belong to the server",
+	Reason:     "topics that begin with " + naming.SystemPrefix + " belong to the server",
 }
 
 // ErrOutsideMount refuses a topic that is not below the mount point of its client.
@@ -56,15 +52,15 @@ func (c *Control) askAuthorizer(ctx context.Context, r *Request) error {
 	if !c.HasAuthorizer() {
 		return nil
 	}
-	c.epoch.AwaitWatchers(ctx)
+	c.epoch.awaitWatchers(ctx)
 	err := errs.FromAuth(c.cfg.Funcs.Authorize(ctx, *r))
 	_ = c.decisions.Result(ctx, err, c.cfg.Log) // only for the status
 	if err != nil || r.Restriction == nil {
 		return err
 	}
 	// Such a reader would take a place, and pass over each message for good.
-	_, readsStream := streamname.Parse(r.Topic)
-	if readsStream && c.cfg.Own.HasStreams() && r.Restriction.AllowsNone(r.Topic) {
+	_, readsStream := naming.ParseStreamFilter(r.Topic)
+	if readsStream && c.cfg.HasStreams() && r.Restriction.allowsNone(r.Topic) {
 		return ErrMayNotRead
 	}
 	return nil
@@ -77,34 +73,34 @@ func (c *Control) Ask(ctx context.Context, r *Request) error {
 
 // authorizeReading asks the Authorizer, if there is one, about a subscription.
 func (c *Control) authorizeReading(ctx context.Context, r *Request) error {
-	isPrivate := sharerules.IsPrivate(r.Topic)
+	isPrivate := IsPrivateGroup(r.Topic)
 	if r.Group == "" && !isPrivate {
 		return c.askAuthorizer(ctx, r)
 	}
 	ask := func(ctx context.Context) error { return c.askAuthorizer(ctx, r) }
 	// An Authorizer of the program has its rules in code. It sees the topic and the group, so its
 	// answer is the rule. It cannot see who else is in a group, though.
-	if isPrivate && c.rulesFor(ctx, r) != sharerules.Unknown {
-		ask = sharerules.Private.Require(ask)
+	if isPrivate && c.rulesFor(ctx, r) != GroupUnknown {
+		ask = GroupPrivate.Require(ask)
 	}
 	if r.Group == "" {
 		return ask(ctx)
 	}
 	group := topics.Shared{Group: r.Group, Filter: r.Topic}.String()
 	if c.cfg.IsOwnGroup(group) ||
-		c.cfg.Own.Names().HasGroup(group) && c.rulesFor(ctx, r) == sharerules.Open {
-		ask = sharerules.Joining.Require(ask)
+		c.cfg.IsProtectedGroup(group) && c.rulesFor(ctx, r) == GroupOpen {
+		ask = GroupJoining.Require(ask)
 	}
 	return ask(ctx)
 }
 
 // rulesFor returns what the Authorizer knows about the group of a request.
-func (c *Control) rulesFor(ctx context.Context, r *Request) sharerules.State {
-	g := sharerules.Group{ShareName: r.Group}
+func (c *Control) rulesFor(ctx context.Context, r *Request) GroupState {
+	g := Group{ShareName: r.Group}
 	if r.Principal != nil {
 		g.Tenant = r.Principal.Tenant
 	}
-	return sharerules.StateIn(ctx, c.cfg.Funcs.Authorizer, g)
+	return GroupStateIn(ctx, c.cfg.Funcs.Authorizer, g)
 }
 
 // IsUndecided reports whether an error of the Authorizer means that it has not decided.
@@ -116,16 +112,31 @@ func IsUndecided(ctx context.Context, err error) bool {
 func IsRefused(ctx context.Context, err error) bool { return err != nil && !IsUndecided(ctx, err) }
 
 // StoredRestriction returns the Restriction of a subscription that is restored or has moved.
-func (c *Control) StoredRestriction(suspended bool) rights.Restriction {
+func (c *Control) StoredRestriction(suspended bool) Restriction {
 	if suspended && c.HasAuthorizer() {
-		return rights.Suspension
+		return Suspension
 	}
-	return rights.Restriction{}
+	return Restriction{}
 }
 
 // bridgeStates matches the topics on which bridges of mosquitto publish "1" when they have
 // connected, and whose will is "0".
 const bridgeStates = "$SYS/broker/connection/+/state"
+
+// IsForeign reports whether a TopicName or a TopicFilter is of a tenant that a client may not
+// reach, whatever the Authorizer says. p may be nil.
+func (c *Control) IsForeign(topic, clientID string, p *Principal) bool {
+	if !naming.IsForeign(topic, clientID) {
+		return false
+	}
+	if p.User() == "" || p.Tenant != "" || !slices.ContainsFunc(c.cfg.TenantBridges, p.isNamed) {
+		return true
+	}
+	// Even such a user reaches only the topics that a client of the tenant could use.
+	tenant, own := naming.SplitTenant(topic)
+	isWithin := (tenant == "+" || naming.CheckTenant(tenant) == nil) && own != "" && own[0] != '$'
+	return !isWithin && topic != naming.TenantRoot+"#"
+}
 
 // IsReadOnly reports whether no client may publish to a topic, whatever the Authorizer says.
 func (c *Control) IsReadOnly(topic string) bool {
@@ -134,6 +145,6 @@ func (c *Control) IsReadOnly(topic string) bool {
 			return true
 		}
 	}
-	return reserved.IsServerTopic(topic) &&
+	return naming.IsServerTopic(topic) &&
 		(c.cfg.ReadOnlySys || !topics.Match(bridgeStates, topic))
 }

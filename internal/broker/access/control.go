@@ -1,8 +1,3 @@
-// Package access asks the program who a client is, and what it may do. It adds the rules that hold
-// whatever the program says, and knows when its answers become outdated.
-//
-// It knows no session. The engine decides when a session is checked, and applies the answers with
-// package rights.
 package access
 
 import (
@@ -11,11 +6,8 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/guard"
-	"github.com/shoalmq/shoal/internal/broker/admission"
-	"github.com/shoalmq/shoal/internal/broker/checks"
+	"github.com/shoalmq/shoal/internal/broker/bans"
 	"github.com/shoalmq/shoal/internal/broker/limits"
-	"github.com/shoalmq/shoal/internal/broker/ownqueue"
-	"github.com/shoalmq/shoal/internal/broker/recheck"
 	"github.com/shoalmq/shoal/internal/state/table"
 )
 
@@ -25,13 +17,18 @@ type Config struct {
 	Guard  *guard.Hooks
 	Log    *slog.Logger
 	Tables *table.State // a change of a table may change rights
-	Bans   *admission.BanList
+	Bans   *bans.List
 	Limits *limits.Set
-	Own    *ownqueue.Settings
+	// HasStreams reports whether the broker has streams.
+	HasStreams func() bool
+	// IsProtectedGroup reports whether the full queues of "$share/…" refuse publishers.
+	IsProtectedGroup func(name string) bool
 	// IsOwnGroup reports whether the program or a bridge is a member of "$share/…".
 	IsOwnGroup func(name string) bool
 	// Reserved has the first levels of topics to which no client may publish.
 	Reserved []string
+	// TenantBridges has the users who may use the topics of all tenants.
+	TenantBridges []string
 
 	KeepSessionsOfDeletedUsers, ReadOnlySys bool
 }
@@ -40,11 +37,11 @@ type Config struct {
 // Those that take a context call the program, so their callers hold no lock.
 type Control struct {
 	cfg         Config
-	epoch       checks.Epoch
-	sources     recheck.Hub
-	revocations checks.Revocations
+	epoch       Epoch
+	sources     Hub
+	revocations Revocations
 
-	logins, decisions, reviews checks.Logins
+	logins, decisions, reviews checkTracker
 }
 
 // Init prepares the Control.
@@ -53,7 +50,7 @@ func (c *Control) Init(cfg Config) {
 	c.epoch.Init(cfg.Tables)
 	c.sources.CheckHere = c.epoch.Advance
 	c.sources.RefreshHere = c.epoch.Refresh
-	c.sources.CheckUsersHere = c.epoch.AdvanceFor
+	c.sources.CheckUsersHere = c.epoch.advanceFor
 	c.sources.TellOthers = func() {}
 }
 
@@ -67,7 +64,7 @@ func (c *Control) Start(life context.Context) {
 
 // Epoch returns what counts the changes of rights. Its Advance has all connected clients checked
 // again.
-func (c *Control) Epoch() *checks.Epoch { return &c.epoch }
+func (c *Control) Epoch() *Epoch { return &c.epoch }
 
 // Renew is Epoch.Renew for the decisions about a principal. Only a findable principal is known to
 // depend on no user but the one with its name.
@@ -85,20 +82,20 @@ func (c *Control) Invalidate() {
 }
 
 // Sources returns the broker's connection with its sources of users.
-func (c *Control) Sources() *recheck.Hub { return &c.sources }
+func (c *Control) Sources() *Hub { return &c.sources }
 
 // Revocations returns the users that were revoked lately, and those who observe that.
-func (c *Control) Revocations() *checks.Revocations { return &c.revocations }
+func (c *Control) Revocations() *Revocations { return &c.revocations }
 
 // Revoke refuses the logins of a user that are in progress, and has the next one looked up.
-func (c *Control) Revoke(u recheck.User) {
+func (c *Control) Revoke(u User) {
 	c.sources.Forget(u.Name)
 	c.revocations.Add(u, c.timeout())
 }
 
-// NewPool returns a checks.Pool whose checks run until life ends.
-func (c *Control) NewPool(life context.Context, spawn func(func())) checks.Pool {
-	return checks.NewPool(life, spawn, c.timeout)
+// NewPool returns a CheckPool whose checks run on goroutines of spawn, until life ends.
+func (c *Control) NewPool(life context.Context, spawn func(func())) CheckPool {
+	return CheckPool{life, spawn, c.timeout, make(chan struct{}, poolSize)}
 }
 
 // timeout is how long the program has for an answer.

@@ -8,8 +8,6 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/broker/limits"
-	"github.com/shoalmq/shoal/internal/broker/recheck"
-	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/transport/listen"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -35,7 +33,8 @@ type Principal struct {
 	MountPoint string
 	Limits     *limits.Client
 	Realm      *Realm // may be nil
-	IsFindable bool   // see rights.Login
+	IsFindable bool   // see Login
+	IsVerified bool   // see User
 	Standing   Standing
 	// Public is the shoal.Principal, for hooks. It is nil if only the name is known.
 	Public any
@@ -49,7 +48,7 @@ type Funcs struct {
 	// Authorize is nil if everything is allowed, and Review if clients are not checked again.
 	Authorize func(context.Context, Request) error
 	Review    func(context.Context, *Principal) error
-	// Authorizer is the shoal.Authorizer behind Authorize, for sharerules.StateIn.
+	// Authorizer is the shoal.Authorizer behind Authorize, for GroupStateIn.
 	Authorizer any
 	// AllowsAll, which may be nil, reports whether Authorize allows everything, so that the engine
 	// need not ask. Once AllowsAll has returned false, it must never return true again.
@@ -61,7 +60,7 @@ type Funcs struct {
 	// RealmOf returns the Realm of a Principal that has only the name of that. It may be nil.
 	RealmOf func(named *Principal) *Realm
 	// Links are those of the sources of users that can be found without a login.
-	Links []*recheck.Link
+	Links []*Link
 	// Begin starts an enhanced authentication (section 4.12) with one of Methods.
 	Begin   func(_ context.Context, _ Credentials, method string) (Exchange, error)
 	Methods []string
@@ -92,5 +91,5 @@ type Request struct {
 	Will      bool
 	// Restriction receives the topics to which the Authorizer restricts a subscription. If it is
 	// nil, the Authorizer must allow all topics of the subscription, or refuse it.
-	Restriction *rights.Restriction
+	Restriction *Restriction
 }

@@ -8,9 +8,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
-	"github.com/shoalmq/shoal/internal/broker/recheck"
-	"github.com/shoalmq/shoal/internal/broker/reserved"
-	"github.com/shoalmq/shoal/internal/broker/tenancy"
+	"github.com/shoalmq/shoal/internal/state/naming"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -24,11 +22,11 @@ var ErrUserGone = &errs.Error{
 
 // AuthorizeDelayed returns an error unless a client may still publish a message that it has sent
 // earlier. The error is temporary if the source of users does not answer.
-func (c *Control) AuthorizeDelayed(ctx context.Context, l recheck.Login, m Request) error {
+func (c *Control) AuthorizeDelayed(ctx context.Context, l StoredLogin, m Request) error {
 	ctx, cancel := context.WithTimeout(ctx, c.timeout())
 	defer cancel()
 	p := &Principal{Name: l.Name, ClientID: l.ClientID, MountPoint: l.MountPoint}
-	p.Tenant, _ = tenancy.Split(m.ClientID)
+	p.Tenant, _ = naming.SplitTenant(m.ClientID)
 	if l.Realm != "" {
 		p.Realm = &Realm{Name: l.Realm}
 	}
@@ -54,7 +52,7 @@ func (c *Control) AuthorizeDelayed(ctx context.Context, l recheck.Login, m Reque
 // AuthorizeWill returns an error unless a client may publish its will now.
 // A will does not wait for a Reviewer or a lookup that fails, unless it is denied without them.
 func (c *Control) AuthorizeWill(ctx context.Context, will Request, isDelayed bool) error {
-	if c.IsReadOnly(will.Topic) || reserved.IsForeign(will.Topic, will.ClientID) {
+	if c.IsReadOnly(will.Topic) || naming.IsForeign(will.Topic, will.ClientID) {
 		return &errs.Error{ReasonCode: packets.NotAuthorized}
 	}
 	var unanswered error
@@ -109,7 +107,7 @@ func (c *Control) isExcluded(clientID string, p *Principal) bool {
 
 // reviewLater asks the Reviewer whether the user of a login that has ended still has its rights.
 func (c *Control) reviewLater(ctx context.Context, p *Principal) error {
-	if err := c.Review(recheck.WithFreshAnswers(ctx), p); !errors.Is(err, recheck.ErrLogInAgain) {
+	if err := c.Review(withFreshAnswers(ctx), p); !errors.Is(err, ErrLogInAgain) {
 		return errs.FromAuth(err)
 	}
 	return nil

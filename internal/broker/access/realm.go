@@ -59,3 +59,40 @@ type Standing struct {
 
 // IsLogin reports whether the Principal is a user whom the Authenticator has verified.
 func (p *Principal) IsLogin() bool { return p.Name != "" && !p.Standing.IsAnonymous }
+
+// User returns the name that the messages of the Principal keep. It is "" if the client has only
+// claimed its name, since anybody could claim it.
+func (p *Principal) User() string {
+	if p == nil || !p.IsVerified {
+		return ""
+	}
+	return p.Name
+}
+
+// IsUnverified reports whether the Data of a Principal says that its client was admitted without a
+// check of its name.
+func IsUnverified(data any) bool {
+	login, ok := data.(interface{ IsUnverified() bool })
+	return ok && login.IsUnverified()
+}
+
+type forUsersKey struct{}
+
+// ForUsers returns a context with which PublishBatch keeps the users of its messages. It is for
+// messages that clients have published earlier.
+func ForUsers(ctx context.Context) context.Context {
+	return context.WithValue(ctx, forUsersKey{}, true)
+}
+
+// IsForUsers reports whether ctx comes from ForUsers.
+func IsForUsers(ctx context.Context) bool { return ctx.Value(forUsersKey{}) != nil }
+
+// isNamed reports whether an entry of shoal.WithTenantBridges means this Principal.
+func (p *Principal) isNamed(entry string) bool {
+	realm, name, hasRealm := strings.Cut(entry, ":")
+	if !hasRealm {
+		realm, name = "", entry
+	}
+	own := p.RealmOrNone()
+	return name == p.Name && (realm == own.Name || realm == "" && own.Inherits)
+}

@@ -6,25 +6,22 @@ import (
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
-	"github.com/shoalmq/shoal/internal/broker/ownqueue"
-	"github.com/shoalmq/shoal/internal/broker/reserved"
-	"github.com/shoalmq/shoal/internal/broker/rights"
-	"github.com/shoalmq/shoal/internal/broker/streamname"
+	"github.com/shoalmq/shoal/internal/state/naming"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
 
 // CheckFilter returns an error if a client may not subscribe to a valid TopicFilter, whatever the
 // Authorizer says. It decides for a SUBSCRIBE, for an operator who subscribes in the client's
-// place, and for an explanation. mount is the client's mount point. Later checks of rights do not
-// ask it, so a new rule here does not end a stored subscription.
-func (c *Control) CheckFilter(clientID, mount, filter string) error {
+// place, and for an explanation. mount is the client's mount point, and p may be nil. Later checks
+// of rights do not ask it, so a new rule here does not end a stored subscription.
+func (c *Control) CheckFilter(clientID, mount, filter string, p *Principal) error {
 	match := filter
 	if share, isShared, _ := topics.ParseShare(filter); isShared {
 		match = share.Filter
 	}
 	switch {
-	case ownqueue.IsReserved(match), reserved.IsForeign(match, clientID):
+	case naming.IsReserved(match), c.IsForeign(match, clientID, p):
 		return ErrReservedTopic
 	case !strings.HasPrefix(c.TopicsOf(filter), mount):
 		return ErrOutsideMount
@@ -37,7 +34,7 @@ func (c *Control) TopicsOf(filter string) string {
 	if share, isShared, _ := topics.ParseShare(filter); isShared {
 		return share.Filter
 	}
-	if f, ok := streamname.Parse(filter); ok && c.cfg.Own.HasStreams() {
+	if f, ok := naming.ParseStreamFilter(filter); ok && c.cfg.HasStreams() {
 		return f.FullTopics()
 	}
 	return filter
@@ -46,7 +43,7 @@ func (c *Control) TopicsOf(filter string) string {
 // SubscribeRequest returns the question whether a client may have a subscription. r receives the
 // topics to which the Authorizer restricts the subscription.
 func (c *Control) SubscribeRequest(clientID string, p *Principal, filter string, qos packets.QoS,
-	r *rights.Restriction,
+	r *Restriction,
 ) Request {
 	request := Request{
 		ClientID: clientID, Principal: p, Action: ActionSubscribe, Topic: filter, QoS: qos,
@@ -54,7 +51,7 @@ func (c *Control) SubscribeRequest(clientID string, p *Principal, filter string,
 	}
 	if share, isShared, _ := topics.ParseShare(filter); isShared {
 		request.Topic, request.Group = share.Filter, share.Group
-	} else if f, ok := streamname.Parse(filter); ok && c.cfg.Own.HasStreams() {
+	} else if f, ok := naming.ParseStreamFilter(filter); ok && c.cfg.HasStreams() {
 		request.Topic = f.Right(f.Topics)
 	}
 	return request

@@ -10,8 +10,6 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/guard"
-	"github.com/shoalmq/shoal/internal/broker/checks"
-	"github.com/shoalmq/shoal/internal/broker/recheck"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -27,18 +25,18 @@ func (c *Control) Authenticate(ctx context.Context, cr Credentials) (*Principal,
 	return p, nil
 }
 
-// LoginResult is checks.Logins.Result for the answer of the Authenticator.
+// LoginResult is checkTracker.Result for the answer of the Authenticator.
 func (c *Control) LoginResult(ctx context.Context, err error) error {
 	return c.logins.Result(ctx, err, c.cfg.Log)
 }
 
-// LoginFailure is checks.Logins.Failure.
-func (c *Control) LoginFailure() *checks.Failure { return c.logins.Failure() }
+// LoginFailure is checkTracker.Failure.
+func (c *Control) LoginFailure() *CheckFailure { return c.logins.Failure() }
 
 // CheckFailure returns why the permissions of connected clients cannot be checked, or "".
 func (c *Control) CheckFailure() string {
 	if err := c.sources.Failure(); err != nil {
-		return checks.TextOf(err, c.cfg.Log)
+		return FailureText(err, c.cfg.Log)
 	}
 	if f := cmp.Or(c.decisions.Failure(), c.reviews.Failure()); f != nil {
 		return f.Text()
@@ -78,7 +76,7 @@ func (c *Control) FindPrincipal(ctx context.Context, clientID string, named *Pri
 		return nil, errors.ErrUnsupported
 	}
 	err = c.cfg.Guard.Ask(func() (err error) {
-		found, err = c.cfg.Funcs.FindPrincipal(recheck.ForBroker(ctx), clientID, named)
+		found, err = c.cfg.Funcs.FindPrincipal(ForBroker(ctx), clientID, named)
 		return errs.FromAuth(err)
 	})
 	return found, err

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
-	"github.com/shoalmq/shoal/internal/broker/ownqueue"
+	"github.com/shoalmq/shoal/internal/state/naming"
 	"github.com/shoalmq/shoal/internal/state/record"
 	core "github.com/shoalmq/shoal/internal/state/session"
 )
@@ -20,7 +20,7 @@ const (
 	RetryAlways
 )
 
-// Refusal says why a bridge has set a message aside. See shoal.Refusal.
+// Refusal says why a bridge has dead-lettered a message. See shoal.Refusal.
 type Refusal struct {
 	Reason string
 	Rule   string
@@ -40,7 +40,7 @@ type Letter struct {
 
 // SessionID returns the ClientID of the session with the letters of a bridge. It is also the topic
 // to which that session subscribes.
-func SessionID(bridge string) string { return ownqueue.DeadLettersPrefix + bridge }
+func SessionID(bridge string) string { return naming.DeadLettersPrefix + bridge }
 
 // Peek returns the topic and the publisher of the message in a stored letter, or "".
 func Peek(payload []byte) (topic, publisher string) {
@@ -89,8 +89,8 @@ func (l *Letter) Kind() string {
 	return kind
 }
 
-// identity is the same for two letters if a message has been set aside twice by the same part of a
-// bridge.
+// identity is the same for two letters if a message has been dead-lettered twice by the same part
+// of a bridge.
 type identity struct {
 	message          core.ID
 	topic, rule, key string
@@ -103,7 +103,7 @@ func (l *Letter) identity() identity {
 // maxReason is the most bytes of a reason.
 const maxReason = 1024
 
-// Shorten returns the beginning of a reason, as valid UTF-8.
+// Shorten returns the start of a reason, as valid UTF-8.
 func Shorten(reason string) string {
 	if len(reason) > maxReason {
 		reason = reason[:maxReason] + "…"

@@ -6,7 +6,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/engine"
-	"github.com/shoalmq/shoal/internal/broker/view"
+	"github.com/shoalmq/shoal/internal/broker/monitor"
 	core "github.com/shoalmq/shoal/internal/state/session"
 )
 
@@ -28,25 +28,25 @@ type span struct{ after, through uint64 }
 
 // Queue has the letters of a bridge, on the owner node of their session.
 type Queue struct {
-	b *engine.Broker
-	s *engine.Session
+	b      *engine.Broker
+	stored *engine.SystemQueue
 }
 
 // Open returns the letters of a bridge. The errors are those of engine.Broker.OwnedSession.
 func Open(ctx context.Context, b *engine.Broker, bridge string) (*Queue, error) {
-	s, err := b.OwnedSession(ctx, SessionID(bridge))
+	stored, err := b.OpenQueue(ctx, SessionID(bridge))
 	if err != nil {
 		return nil, err
 	}
-	return &Queue{b, s}, nil
+	return &Queue{b, stored}, nil
 }
 
 // Drops returns the letters that were dropped while the session has been on this node.
-func (q *Queue) Drops() []view.DropCount { return q.s.Snapshot(false).Drops }
+func (q *Queue) Drops() []monitor.DropCount { return q.stored.Drops() }
 
 // spanOf returns the part of the queue in which the letters of a selection are at present.
 func (q *Queue) spanOf(s *Selection) span {
-	all := span{0, q.s.LastNumber()}
+	all := span{0, q.stored.LastNumber()}
 	if n := len(s.IDs); n > 0 {
 		return span{max(s.IDs[0], 1) - 1, min(s.IDs[n-1], all.through)}
 	}
@@ -60,7 +60,7 @@ func (q *Queue) each(ctx context.Context, within span, fn func(*Letter) bool) er
 		return nil
 	}
 	now := q.b.Nano()
-	return q.s.EachMessage(ctx, within.after, func(id uint64, m *core.Message) bool {
+	return q.stored.Each(ctx, within.after, func(id uint64, m *core.Message) bool {
 		if id > within.through {
 			return false
 		}
@@ -87,20 +87,20 @@ func (q *Queue) Discard(ctx context.Context, s *Selection) (int, error) {
 // remove removes the letters of a selection. They count as dropped unless reason is "".
 func (q *Queue) remove(ctx context.Context, s *Selection, reason metrics.DropReason) (int, error) {
 	within := q.spanOf(s)
-	return q.s.RemoveMessages(ctx, within.after, within.through, reason,
+	return q.stored.Remove(ctx, within.after, within.through, reason,
 		func(id uint64, m *core.Message) bool {
 			l := decode(id, m.Payload)
 			return l != nil && s.has(l)
 		})
 }
 
-// dropOldest drops the first letters after an ID until they have made room for some bytes. The
+// dropOldest drops the first letters after an ID until they have made space for some bytes. The
 // letters that wait for the other system stay, and those are the ones without an expiry. It returns
 // the ID up to which no others are left.
 func (q *Queue) dropOldest(ctx context.Context, after uint64, bytes int64) (uint64, error) {
 	mayDrop := func(_ uint64, m *core.Message) bool { return m.Expires != 0 }
 	through := after
-	err := q.s.EachMessage(ctx, after, func(id uint64, m *core.Message) bool {
+	err := q.stored.Each(ctx, after, func(id uint64, m *core.Message) bool {
 		through = id
 		if mayDrop(id, m) {
 			bytes -= int64(m.Cost())
@@ -108,7 +108,7 @@ func (q *Queue) dropOldest(ctx context.Context, after uint64, bytes int64) (uint
 		return bytes > 0
 	})
 	if err == nil && through > after {
-		_, err = q.s.RemoveMessages(ctx, after, through, metrics.DropDeadLettersFull, mayDrop)
+		_, err = q.stored.Remove(ctx, after, through, metrics.DropDeadLettersFull, mayDrop)
 	}
 	if err != nil {
 		return after, err

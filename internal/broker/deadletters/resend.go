@@ -16,7 +16,7 @@ import (
 )
 
 // An answer of the other system does not say whether it refuses one message or all of them. So a
-// refused message is set aside at once, which lets those behind it pass, and its letter is in
+// refused message is dead-lettered at once, which lets those behind it pass, and its letter is in
 // doubt. The doubt is settled by what happens to other messages:
 //
 //   - When the bridge has delivered a later message, the letters in doubt are sent again. Those
@@ -50,7 +50,7 @@ func (o *offer) Finished(refused bool) {
 func (o *offer) isDone() bool { return o.answered.Load() && o.refusedAt.Load() == 0 }
 
 // isRefusedAgain reports whether the letter stays, instead of being replaced by l. An operator is
-// shown a new reason. Otherwise a reason that differs each time would renew the doubt for ever.
+// shown a new reason. Otherwise a reason that differs each time would renew the doubt forever.
 func (o *offer) isRefusedAgain(l *Letter) bool {
 	if o.identity() != l.identity() || o.requested && o.Refusal != l.Refusal {
 		return false
@@ -59,7 +59,8 @@ func (o *offer) isRefusedAgain(l *Letter) bool {
 	return true
 }
 
-// RefusalOf returns why a message was set aside, if it is a letter that is sent again.
+// RefusalOf returns why a message was dead-lettered, if it is a letter that is sent
+// again.
 func RefusalOf(d *inproc.Delivery) (why Refusal, ok bool) {
 	if o, ok := d.Source.(*offer); ok {
 		return o.Refusal, true
@@ -82,7 +83,7 @@ var errTooManyRequests = &errs.Error{
 		"try again when it delivers", maxRequests),
 }
 
-// Resend begins to send the letters of a selection again, and returns their number.
+// Resend starts to send the letters of a selection again, and returns their number.
 func (k *Store) Resend(ctx context.Context, q *Queue, s *Selection) (n int, err error) {
 	r := request{s, q.spanOf(s)}
 	err = q.each(ctx, r.within, func(l *Letter) bool {
@@ -112,12 +113,12 @@ type resender struct {
 
 // progress is what a resender knows about one session.
 type progress struct {
-	session *engine.Session
+	queue   *engine.SystemQueue
 	last    uint64 // the ID of the last letter at the last round
 	settled uint64 // no letter up to this ID is in doubt
 	closed  uint64 // no letter up to this ID is a sample
 	// usedDelivery is the time of the last delivery that settle has used for the letters up to
-	// last. outdated is that of one after which the other system may have begun to refuse
+	// last. outdated is that of one after which the other system may have started to refuse
 	// everything.
 	usedDelivery, outdated int64
 	// changedAt is when a letter was last added or accepted, and sampledAt when samples were sent.
@@ -143,7 +144,7 @@ func (r *resender) run(ctx context.Context) {
 		case req := <-r.requests:
 			r.serve(ctx, req)
 		case <-timer.C:
-			// After an error, the next round begins again from what is settled.
+			// After an error, the next round starts again from what is settled.
 			_ = r.round(ctx)
 			timer.Reset(roundInterval)
 		case <-ctx.Done():
@@ -173,10 +174,10 @@ func (r *resender) round(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if q.s != r.session { // the IDs of a new session begin again
-		r.progress = progress{session: q.s}
+	if q.stored != r.queue { // the IDs of a new session begin again
+		r.progress = progress{queue: q.stored}
 	}
-	if last := q.s.LastNumber(); last != r.last {
+	if last := q.stored.LastNumber(); last != r.last {
 		r.last = last
 		r.changedAt = r.b.Nano()
 		r.usedDelivery = 0
@@ -198,14 +199,15 @@ func (r *resender) mayRetry(l *Letter) bool {
 	return l.Retry != RetryNever && !l.Message.Expired(r.b.Nano())
 }
 
-// settle sends the letters in doubt again that were set aside before the last delivery.
+// settle sends the letters in doubt again that were dead-lettered before the last
+// delivery.
 func (r *resender) settle(ctx context.Context, q *Queue) error {
 	deliveredAt := r.sub.DeliveredAt()
 	if deliveredAt <= max(r.usedDelivery, r.outdated) || r.settled >= r.last {
 		return nil
 	}
 	p := pass{within: span{r.settled, r.last}, wanted: r.mayRetry, before: deliveredAt}
-	// If letters are accepted, the other system has refused everything, and it may begin to do so
+	// If letters are accepted, the other system has refused everything, and it may start to do so
 	// again. Then a refusal counts only if a delivery follows it.
 	recovering := false
 	var refused []*offer

@@ -58,7 +58,7 @@ type Store struct {
 	attached bool
 	trimmed  uint64 // up to this ID, all letters wait for the other system
 	// known has the last letters that an earlier subscription has stored. If it has ended before
-	// their messages were acknowledged, the bridge sets them aside a second time.
+	// their messages were acknowledged, the bridge dead-letters them a second time.
 	known map[identity]bool
 
 	mu        sync.Mutex
@@ -76,7 +76,8 @@ type unstored struct {
 	delivery *inproc.Delivery
 }
 
-// streak describes the last messages that were set aside without a delivery between them.
+// streak describes the last messages that were dead-lettered without a delivery between
+// them.
 type streak struct {
 	count       int
 	first, last int64
@@ -125,7 +126,8 @@ func (k *Store) Add(m *engine.Message, d *inproc.Delivery, why Refusal) (isNew b
 		Refusal: why, At: k.b.Nano(), Arrived: d.Arrived, Forwarded: d.Forwarded,
 		Message: &core.Message{
 			ID: d.ID, TopicName: m.TopicName, Payload: m.Payload, QoS: m.QoS, Retain: m.Retain,
-			Publisher: m.Publisher, Properties: core.ForwardedProperties(&m.Properties),
+			Publisher: m.Publisher, User: m.User,
+			Properties: core.ForwardedProperties(&m.Properties),
 		},
 	}
 	if seconds, ok := m.Properties.MessageExpiryInterval.Get(); ok {
@@ -139,7 +141,7 @@ func (k *Store) Add(m *engine.Message, d *inproc.Delivery, why Refusal) (isNew b
 	}
 	if resent {
 		k.replacedAt.Store(l.At)
-	} else if m.QoS == 0 && k.b.IsFarOverLimit(m.TopicName) { // its publisher cannot be refused
+	} else if !d.IsQueued() && k.b.IsFarOverLimit(m.TopicName) { // its publisher cannot be refused
 		k.b.DropAtTenantLimit(k.id, m.TopicName, m.QoS)
 		d.Release()
 		return false
@@ -156,11 +158,11 @@ func (k *Store) Add(m *engine.Message, d *inproc.Delivery, why Refusal) (isNew b
 	return !resent
 }
 
-// enqueue returns false if there is no room.
+// enqueue returns false if there is no space.
 func (k *Store) enqueue(u unstored) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if u.Message.QoS == 0 && u.delivery.Source == nil && k.qos0Bytes > maxQoS0Bytes {
+	if !u.delivery.IsQueued() && k.qos0Bytes > maxQoS0Bytes {
 		return false
 	}
 	k.qos0Bytes += u.qos0Cost()
@@ -234,7 +236,7 @@ const (
 	failurePause = time.Second
 	// longestFailure is how long that may go on before the subscription ends. The next one gets the
 	// messages again, and the other system may accept them by then. Otherwise they could fill the
-	// subscription for ever, while only its backlog keeps the store full.
+	// subscription forever, while only its backlog keeps the store full.
 	longestFailure = 30 * time.Second
 )
 
@@ -282,7 +284,7 @@ func (k *Store) abandon(waiting []unstored) {
 	k.unstored = nil
 	k.mu.Unlock()
 	for _, u := range waiting {
-		if u.Message.QoS == 0 && u.delivery.Source == nil {
+		if !u.delivery.IsQueued() {
 			k.drop(u.Letter, metrics.DropStoreAway)
 		}
 	}
@@ -309,7 +311,7 @@ const (
 	attachTimeout = 15 * time.Second
 	// knownLetters is the size of Store.known. It is the default of Limits.InFlight.
 	knownLetters = 16384
-	// noLimit leaves the engine room to multiply it.
+	// noLimit leaves the engine space to multiply it.
 	noLimit = math.MaxInt / 4
 )
 
@@ -327,20 +329,19 @@ func (k *Store) attach(ctx context.Context, create bool) error {
 		}
 	}
 	// The session has no limit of its own, because that would drop the newest letters.
-	sub, err := inproc.Subscribe(ctx, k.b, k.id, []string{k.id}, inproc.Options{
-		SubscribeOptions: engine.SubscribeOptions{Name: k.cfg.Bridge, QoS: 1, RetainHandling: 2},
-		QueuedBytes:      noLimit, Idle: true,
+	err := inproc.Claim(ctx, k.b, k.id, []string{k.id}, inproc.Options{
+		SubscribeOptions: engine.SubscribeOptions{Name: k.cfg.Bridge, QoS: 1},
+		QueuedBytes:      noLimit,
 	})
 	if err != nil {
 		return err
 	}
-	_ = sub.Close() // cannot fail
 	k.attached = true
 	k.trimmed = 0 // the session may be a new one
 	k.known = make(map[identity]bool)
 	// After an error, a message may get a second letter.
 	if q, err := Open(ctx, k.b, k.cfg.Bridge); err == nil {
-		last := q.s.LastNumber()
+		last := q.stored.LastNumber()
 		_ = q.each(ctx, span{last - min(last, knownLetters), last}, func(l *Letter) bool {
 			k.known[l.identity()] = true
 			return true

@@ -10,60 +10,58 @@ import (
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/access"
-	"github.com/shoalmq/shoal/internal/broker/health"
-	"github.com/shoalmq/shoal/internal/broker/phase"
-	"github.com/shoalmq/shoal/internal/broker/rights"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/sweeps"
-	"github.com/shoalmq/shoal/internal/state/broadcast"
+	"github.com/shoalmq/shoal/internal/state/fanout"
 	core "github.com/shoalmq/shoal/internal/state/session"
 )
 
 // A client does not get what was published while its subscription was denied, even if the right is
-// back when it returns. So the subscriptions of absent clients are checked too.
+// back when it returns. So the subscriptions of offline clients are checked too.
 //
-// Routing cannot wait for the Authorizer. While its rights are outdated, a session takes all
-// messages, and notes the first one. That message begins a check, which then removes the denied
+// Routing cannot wait for the Authorizer. While its permissions are outdated, a session takes all
+// messages, and notes the first one. That message starts a check, which then removes the denied
 // ones among them. Older messages stay, because the right may be back when the client returns. A
-// session that was restored has outdated rights.
+// session that was restored has outdated permissions.
 //
 // A broadcast waits in its list, and is decided by the first check after it. Each broadcast has the
-// outdated rights of its sessions checked, for which they need not take it. A session takes its
-// broadcasts only if that check would otherwise change an earlier decision, or if one is denied.
-// Nothing else stores these decisions. So a broadcast that is left after a restart or a failover
-// counts as an older message, for which only a stored suspension matters. A checks.Pass lets the
-// checks come before the next change of rights.
+// outdated permissions of its sessions checked, for which they need not take it. A session takes
+// its broadcasts only if that check would otherwise change an earlier decision, or if one is
+// denied. Nothing else stores these decisions. So a broadcast that is left after a restart or a
+// failover counts as an older message, for which only a stored suspension matters. A
+// access.CheckPass lets the checks come before the next change of permissions.
 //
 // None of this is needed to keep a message from a client that may not read it; see auth_gate.go.
 
-// areRightsOutdated reports whether rights may have changed since the session's subscriptions were
-// checked. The caller holds s.mu.
+// areRightsOutdated reports whether permissions may have changed since the session's subscriptions
+// were checked. The caller holds s.mu.
 func (s *Session) areRightsOutdated() bool {
 	if c := s.conn; c != nil {
 		return c.areRightsOutdated()
 	}
-	return s.rightsStamp != rights.StampOf(s.b.access.Epoch().Now())
+	return s.rightsStamp != access.StampOf(s.b.access.Epoch().Now())
 }
 
-// withRightsOf calls fn with the rights counting as valid, if they were checked after a broadcast
-// or in its epoch, or if another process has routed it. The caller holds s.mu.
-func (s *Session) withRightsOf(bc *broadcast.Broadcast, fn func()) {
+// withRightsOf calls fn with the permissions counting as valid, if they were checked after a
+// broadcast or in its epoch, or if another process has routed it. The caller holds s.mu.
+func (s *Session) withRightsOf(bc *fanout.Broadcast, fn func()) {
 	epoch, isRoutedHere := bc.RightsEpoch.Get()
 	s.withRights(!isRoutedHere || s.rightsStamp.IsSince(epoch, s.b.access.Epoch().Now()), fn)
 }
 
-// withRights calls fn. If areValid is set, the rights count as valid meanwhile. The caller holds
-// s.mu.
+// withRights calls fn. If areValid is set, the permissions count as valid meanwhile. The caller
+// holds s.mu.
 func (s *Session) withRights(areValid bool, fn func()) {
 	stamp := s.rightsStamp
 	if areValid {
-		s.rightsStamp = rights.StampOf(s.b.access.Epoch().Now())
+		s.rightsStamp = access.StampOf(s.b.access.Epoch().Now())
 	}
 	fn()
 	s.rightsStamp = stamp
 }
 
-// changesMissed reports whether new rights decide otherwise about a broadcast that the session has
-// missed. The caller holds s.mu.
+// changesMissed reports whether new permissions decide otherwise about a broadcast that the session
+// has missed. The caller holds s.mu.
 func (s *Session) changesMissed(r checkResult) bool {
 	q := &s.b.broadcasts
 	q.mu.RLock()
@@ -72,7 +70,7 @@ func (s *Session) changesMissed(r checkResult) bool {
 		old := s.restrictions.Of(sub.filter)
 		now, isAllowed := r.allowed[sub]
 		if !isAllowed {
-			now = rights.Suspension
+			now = access.Suspension
 		}
 		if !old.HasRules() && !now.HasRules() {
 			continue
@@ -88,7 +86,7 @@ func (s *Session) changesMissed(r checkResult) bool {
 
 // deniedClients returns the ClientIDs of the sessions that lie before one of some broadcasts, and
 // whose subscription matches it but is denied its topic.
-func (b *Broker) deniedClients(list []*broadcast.Broadcast) iter.Seq[string] {
+func (b *Broker) deniedClients(list []*fanout.Broadcast) iter.Seq[string] {
 	lastOf := lastByTopic(list)
 	r := &b.sessions
 	byFilter := make(map[string][]string)
@@ -100,7 +98,7 @@ func (b *Broker) deniedClients(list []*broadcast.Broadcast) iter.Seq[string] {
 	isDenied := func(p chunks.Pair) bool {
 		position := r.positionOf(p.Member).lastBroadcast
 		return slices.ContainsFunc(byFilter[p.Filter], func(topic string) bool {
-			return position < lastOf[topic] && !r.isGranted(p, rights.Message{Topic: topic})
+			return position < lastOf[topic] && !r.isGranted(p, access.GrantedMessage{Topic: topic})
 		})
 	}
 	return func(yield func(string) bool) {
@@ -126,7 +124,7 @@ func (s *Session) outdateRights() {
 
 // noteUnchecked is called for each new entry if there is an Authorizer. The caller holds s.mu.
 func (s *Session) noteUnchecked(e *core.Entry) {
-	if !s.areRightsOutdated() || s.own != nil || s.subs.Len() == 0 {
+	if !s.areRightsOutdated() || s.system != nil || s.subs.Len() == 0 {
 		return
 	}
 	if s.conn == nil && !s.mayCheckAbsent() {
@@ -144,7 +142,7 @@ func (s *Session) mayCheckAbsent() bool {
 	return mayFind || s.restrictions != nil || s.hasLogin()
 }
 
-// nameToFind returns the StoredName of the absent client's principal. The caller holds s.mu.
+// nameToFind returns the StoredName of the offline client's principal. The caller holds s.mu.
 func (s *Session) nameToFind() (name string, isKnown bool) {
 	if f := s.lastConn; f != nil && f.findAs != nil {
 		return *f.findAs, true
@@ -153,7 +151,7 @@ func (s *Session) nameToFind() (name string, isKnown bool) {
 	return creator.Name, creator.Known
 }
 
-// dropUnchecked removes the denied messages that the session has taken while its rights were
+// dropUnchecked removes the denied messages that the session has taken while its permissions were
 // outdated. The caller holds s.mu.
 func (s *Session) dropUnchecked() {
 	first := s.readExtras().firstUnchecked
@@ -170,11 +168,11 @@ func (s *Session) dropUnchecked() {
 		return e.Seq >= first && e.IsDroppable() && grants.Decide(e) == core.Denied
 	}
 	s.removeDenied(isDenied)
-	s.replays.DropQueued(&s.queue, isDenied, s.reportDenied)
+	s.replays.DropQueued(&s.queue.Session, isDenied, s.reportDenied)
 	s.storeSoon() // after a crash, nothing would tell these messages from older ones
-	s.startSweep(&sweeps.Sweep{
+	s.queue.startSweep(&sweeps.Sweep{
 		Kind: sweeps.Unchecked, Next: first,
-		Reason: metrics.DropNotAuthorized, Cause: health.Cause{Limit: health.AccessRules},
+		Reason: metrics.DropNotAuthorized, Cause: limits.Cause{Limit: limits.CauseAccessRules},
 		Decide: func(e *core.Entry) sweeps.Fate {
 			switch {
 			case !isDenied(e):
@@ -187,7 +185,7 @@ func (s *Session) dropUnchecked() {
 	})
 }
 
-// checkAbsentLater has checkAbsent called soon, if the client is absent. The caller holds s.mu.
+// checkAbsentLater has checkAbsent called soon, if the client is offline. The caller holds s.mu.
 func (s *Session) checkAbsentLater() {
 	if s.conn == nil && !s.checkDue {
 		s.checkDue = true
@@ -195,8 +193,8 @@ func (s *Session) checkAbsentLater() {
 	}
 }
 
-// checkAbsent asks the Authorizer about the subscriptions of an absent client. If it gets no
-// answer, the next message or the next minute begins another check. The caller holds no lock.
+// checkAbsent asks the Authorizer about the subscriptions of an offline client. If it gets no
+// answer, the next message or the next minute starts another check. The caller holds no lock.
 func (s *Session) checkAbsent() {
 	s = s.lockLive()
 	if s == nil {
@@ -207,24 +205,24 @@ func (s *Session) checkAbsent() {
 	last := s.lastPrincipal()
 	name, hasName := s.nameToFind()
 	absent := s.conn == nil
-	s.mu.Unlock()
+	s.unlock()
 	var r checkResult
 	var answered bool
 	if absent {
 		r, answered = s.askForAbsent(last, name, hasName)
 	}
-	s.mu.Lock()
-	if answered && s.conn == nil && s.phase == phase.Owned && s.restrictions == old &&
+	s.lock()
+	if answered && s.conn == nil && s.phase == PhaseOwned && s.restrictions == old &&
 		s.rightsStamp == stamp {
 		s.applyToAbsent(r)
 	}
 	s.checkDue = false
-	if answered && s.phase == phase.Owned && s.readExtras().firstUnchecked != 0 {
+	if answered && s.phase == PhaseOwned && s.readExtras().firstUnchecked != 0 {
 		s.checkAbsentLater() // rights have changed again
 	}
-	s.mu.Unlock()
+	s.unlock()
 	// A group does not wake a member that has left it. Without an answer, a message that comes back
-	// would begin the next check at once.
+	// would start the next check at once.
 	if answered && old != nil {
 		s.redeliverGroups()
 	}
@@ -232,7 +230,7 @@ func (s *Session) checkAbsent() {
 
 // checkWoken is checkAbsent for a session that may have been woken only for the check.
 func (s *Session) checkWoken() {
-	_ = s.AwaitRead(s.b.life) // otherwise the check has no effect
+	_ = s.place.AwaitRead(s.b.life) // otherwise the check has no effect
 	s.checkAbsent()
 	if s.inAbsent.Load() {
 		s.sleep()
@@ -248,7 +246,7 @@ func (b *Broker) finishAbsentChecks(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, CloseTimeout)
 	defer cancel()
 	for _, s := range b.sessions.allLive() {
-		for s.awaitsCheck() && b.serving() {
+		for s.awaitsCheck() && b.Serving() {
 			if !syncx.Sleep(ctx, time.Millisecond) {
 				return
 			}
@@ -258,12 +256,13 @@ func (b *Broker) finishAbsentChecks(ctx context.Context) {
 
 // awaitsCheck reports whether a check of unchecked messages is due or running.
 func (s *Session) awaitsCheck() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.lock()
+	defer s.unlock()
 	return s.checkDue && s.readExtras().firstUnchecked != 0
 }
 
-// applyToAbsent applies rights, unless they are outdated already. The caller holds s.mu.
+// applyToAbsent applies permissions, unless they are outdated already. The caller holds
+// s.mu.
 func (s *Session) applyToAbsent(r checkResult) {
 	if r.epoch != s.b.access.Epoch().Now() {
 		return
@@ -278,8 +277,8 @@ func (s *Session) applyToAbsent(r checkResult) {
 	s.dropUnchecked()
 }
 
-// askForAbsent returns the rights of an absent client. last is the principal of its last
-// connection, or nil. name and hasName are the results of nameToFind.
+// askForAbsent returns the permissions of an offline client. last is the principal of its
+// last connection, or nil. name and hasName are the results of nameToFind.
 func (s *Session) askForAbsent(last *access.Principal, name string, hasName bool,
 ) (_ checkResult, answered bool) {
 	b := s.b
@@ -310,14 +309,14 @@ func (s *Session) askForAbsent(last *access.Principal, name string, hasName bool
 }
 
 // guessRights is askRights for a principal that has only a name, or is nil. The name alone may lack
-// rights that the client has. So the answer can end a suspension, but begin none.
+// permissions that the client has. So the answer can end a suspension, but start none.
 func (s *Session) guessRights(ctx context.Context, epoch uint32, named *access.Principal,
 ) (_ checkResult, answered bool) {
 	r, answered := s.askRights(ctx, epoch, named, func(sub *Subscription) bool {
 		return named != nil && s.restrictions.Suspends(sub.filter)
 	})
 	for sub := range r.allowed {
-		r.allowed[sub] = rights.Restriction{}
+		r.allowed[sub] = access.Restriction{}
 	}
 	r.isGuess = true
 	return r, answered

@@ -13,9 +13,8 @@ import (
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/access"
-	"github.com/shoalmq/shoal/internal/broker/checks"
-	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/broker/routes"
+	"github.com/shoalmq/shoal/internal/state/naming"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -43,7 +42,7 @@ func (b *Broker) startChecks() {
 	b.access.Start(b.life)
 }
 
-// maxPassSessions is the number of sessions above which no publisher waits for a checks.Pass,
+// maxPassSessions is the number of sessions above which no publisher waits for a access.CheckPass,
 // because it would not end in time anyway.
 const maxPassSessions = 50_000
 
@@ -58,15 +57,15 @@ func (b *Broker) awaitPass(a *ack.Pending) {
 	}
 }
 
-// runAuthorizationChecks checks the existing subscriptions after each change of rights, the
+// runAuthorizationChecks checks the existing subscriptions after each change of permissions, the
 // restricted ones once a minute, and those of checkAbsentLater, until the broker has drained.
 func (b *Broker) runAuthorizationChecks() {
 	pool := b.access.NewPool(b.life, b.wg.Go)
-	tick := time.NewTicker(rights.CacheTime)
+	tick := time.NewTicker(access.CacheTime)
 	defer tick.Stop()
 	for {
 		var due iter.Seq[*Session]
-		var pass *checks.Pass
+		var pass *access.CheckPass
 		select {
 		case <-b.access.Epoch().Advanced():
 			pass = b.access.Epoch().Pass()
@@ -107,8 +106,8 @@ func (b *Broker) runAuthorizationChecks() {
 	}
 }
 
-// dueForCheck returns the sessions that are due. Those of connected clients come first. It
-// wakes one that sleeps only when it is next.
+// dueForCheck returns the sessions that are due. Those of connected clients come first. It wakes
+// one that hibernates only when it is next.
 func (r *Sessions) dueForCheck(isDue func(*Session) bool, wakes func(*references) bool,
 ) iter.Seq[*Session] {
 	var connected []*Session
@@ -144,7 +143,8 @@ func (r *Sessions) dueForCheck(isDue func(*Session) bool, wakes func(*references
 	}
 }
 
-// allOutdated returns the sessions that are checked after a change of rights.
+// allOutdated returns the sessions that are checked after a change of
+// permissions.
 func (b *Broker) allOutdated() iter.Seq[*Session] {
 	first := b.sessions.dueForCheck((*Session).needsCheck, (*references).isRestricted)
 	checksAll := b.awaitsPasses()
@@ -165,12 +165,12 @@ func (b *Broker) allOutdated() iter.Seq[*Session] {
 	}
 }
 
-// stillOutdated is dueForCheck for those of some absent clients whose rights are outdated.
+// stillOutdated is dueForCheck for those of some offline clients whose permissions are outdated.
 func (b *Broker) stillOutdated(ids iter.Seq[string]) iter.Seq[*Session] {
 	return func(yield func(*Session) bool) {
 		for id := range ids {
 			p := b.sessions.positionOf(id)
-			if !p.mayCheck || p.rightsStamp == rights.StampOf(b.access.Epoch().Now()) {
+			if !p.mayCheck || p.rightsStamp == access.StampOf(b.access.Epoch().Now()) {
 				continue
 			}
 			if s := b.sessions.Wake(id); s != nil && !yield(s) {
@@ -187,8 +187,8 @@ func (c *Conn) isAuthorized(now int64) bool {
 		(now < c.check.until || c.local != nil || !c.s.isChecked())
 }
 
-// areRightsOutdated reports whether the client's rights may have changed since the last check. The
-// caller holds the session's lock.
+// areRightsOutdated reports whether the client's permissions may have changed since the last check.
+// The caller holds the session's lock.
 func (c *Conn) areRightsOutdated() bool {
 	return c.local == nil && (c.check.who != c.who.Load() ||
 		c.check.epoch != c.b.access.Epoch().Now() && !c.renewRights())
@@ -198,31 +198,31 @@ func (c *Conn) areRightsOutdated() bool {
 // check. The caller holds the session's lock.
 func (c *Conn) setAuthorized(epoch uint32, who *identity) {
 	c.check.epoch, c.check.who = epoch, who
-	c.s.rightsStamp = rights.StampOf(epoch)
-	c.check.until = c.b.Nano() + int64(rights.CacheTime)
+	c.s.rightsStamp = access.StampOf(epoch)
+	c.check.until = c.b.Nano() + int64(access.CacheTime)
 }
 
-// needsCheck reports whether the session has to be checked after a change of rights. That of a
+// needsCheck reports whether the session has to be checked after a change of permissions. That of a
 // client that has not connected to this process is checked when a message comes for it.
 func (s *Session) needsCheck() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.lock()
+	defer s.unlock()
 	c := s.conn
 	if c == nil {
 		isKnown := s.restrictions != nil || s.hasLogin() || s.isProtected()
-		return isKnown && s.subs.Len() > 0 && s.own == nil
+		return isKnown && s.subs.Len() > 0 && s.system == nil
 	}
 	return !c.check.checking && c.areRightsOutdated()
 }
 
-// isRestricted is a part of needsCheck for a session that sleeps. allOutdated has the rest.
+// isRestricted is a part of needsCheck for a session that hibernates. allOutdated has the rest.
 func (refs *references) isRestricted() bool { return refs.restrictions != nil }
 
 // beginCheck returns the connection that the caller must check, or nil if there is nothing to
 // check.
 func (s *Session) beginCheck() *Conn {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.lock()
+	defer s.unlock()
 	c := s.conn
 	if c == nil || c.check.checking {
 		return nil
@@ -246,18 +246,17 @@ func (c *Conn) checkLater() {
 func (c *Conn) checkAuthorization() {
 	s := c.s
 	for {
-		s.mu.Lock()
+		s.lock()
 		if s.conn != c || c.isAuthorized(s.b.Nano()) {
 			c.check.checking = false
 			if s.conn == c {
-				s.sendQueued(s.b.Nano())
+				s.mark(dueSend)
 			}
-			s.mu.Unlock()
-			c.Flush()
+			s.unlock()
 			return
 		}
 		last := c.check
-		s.mu.Unlock()
+		s.unlock()
 		epoch, err := s.b.access.Epoch().Await(c.context())
 		if err != nil {
 			return // the connection ends
@@ -271,17 +270,17 @@ func (c *Conn) checkAuthorization() {
 			(last.who != who || !s.b.access.Epoch().IsOnlyRefreshedSince(last.epoch))
 		result, answered := c.rightsNow(epoch, who.principal, changed)
 		if changed && !answered { // the messages wait, since neither sending nor dropping is right
-			if !syncx.Sleep(c.context(), checks.RetryInterval) {
+			if !syncx.Sleep(c.context(), access.CheckRetryInterval) {
 				return
 			}
 			continue
 		}
-		s.mu.Lock()
+		s.lock()
 		if s.conn == c { // otherwise the next connection has a check of its own
 			s.applyRights(result)
 			c.setAuthorized(epoch, who)
 		}
-		s.mu.Unlock()
+		s.unlock()
 	}
 }
 
@@ -308,25 +307,25 @@ func (s *Session) askRights(ctx context.Context, epoch uint32, p *access.Princip
 	asks func(*Subscription) bool,
 ) (_ checkResult, answered bool) {
 	b := s.b
-	r := checkResult{epoch: epoch, allowed: make(map[*Subscription]rights.Restriction)}
-	if isReserved(s.clientID) {
+	r := checkResult{epoch: epoch, allowed: make(map[*Subscription]access.Restriction)}
+	if naming.IsReserved(s.clientID) {
 		return r, true
 	}
 	var subs []*Subscription
-	s.mu.Lock()
+	s.lock()
 	for sub := range s.subs.All() {
 		switch {
 		case !b.access.HasAuthorizer() && !sub.mayBeClosed():
 		case asks == nil || asks(sub):
 			subs = append(subs, sub)
 		default:
-			r.allowed[sub] = rights.Restriction{}
+			r.allowed[sub] = access.Restriction{}
 		}
 	}
-	s.mu.Unlock()
+	s.unlock()
 	answered = true
 	for _, sub := range subs {
-		var restriction rights.Restriction
+		var restriction access.Restriction
 		request := b.access.SubscribeRequest(s.clientID, p, sub.filter, sub.qos, &restriction)
 		switch err := b.access.Ask(ctx, &request); {
 		case err == nil:
@@ -350,25 +349,25 @@ func (c *Conn) authorizeResumed(ctx context.Context, s *Session) error {
 	if !answered {
 		return &errs.Error{
 			ReasonCode: packets.ServerUnavailable,
-			Reason:     "the rights for the session's subscriptions cannot be checked now; connect again",
+			Reason:     "the permissions for the session's subscriptions cannot be checked now; connect again",
 		}
 	}
-	outside := s.outside(c.mount)
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	outside := s.outside(c.mount, c.principal)
+	s.lock()
+	defer s.unlock()
 	s.revoke(outside)
 	s.applyRights(r)
 	return nil
 }
 
 // revoke ends subscriptions that still exist, and drops the messages in memory that are queued only
-// for them. The caller holds s.mu, and calls sendQueued afterwards.
+// for them. The caller holds s.mu, and marks dueSend afterwards.
 func (s *Session) revoke(denied []*Subscription) {
 	if len(denied) == 0 {
 		return
 	}
 	for _, sub := range denied {
-		s.setRight(sub, rights.Suspension)
+		s.setRight(sub, access.Suspension)
 	}
 	s.dropUnchecked()
 	s.dropDenied()

@@ -3,28 +3,30 @@ package engine
 import (
 	"slices"
 
-	"github.com/shoalmq/shoal/internal/broker/sharerules"
+	"github.com/shoalmq/shoal/internal/broker/access"
+	"github.com/shoalmq/shoal/internal/state/naming"
 )
 
 // The broker itself closes three kinds of subscriptions to all clients without a rule that names
-// them: a shared group that has the program or a bridge as a member, the notices of dead letters,
-// and, where there are rules, a group that refuses publishers when it is full.
+// them: a shared group that has the application or a bridge as a member, the notices of dead
+// letters, and, where there are rules, a group that refuses publishers when it is full.
 //
-// Other nodes learn of a group of the program from a route to which nobody publishes. The clients
-// that were members before are checked again, and so are suspended (auth_suspend.go).
+// Other nodes learn of a group of the application from a route to which nobody publishes. The
+// clients that were members before are checked again, and so are suspended (auth_suspend.go).
 
 // ownGroupPrefix, followed by "$share/…", is the filter of that route.
 const ownGroupPrefix = ReservedPrefix + "own-group/"
 
 // mayBeClosed reports whether a subscription needs a check on a broker without an Authorizer.
 func (sub *Subscription) mayBeClosed() bool {
-	return sub.shared || sharerules.IsPrivate(sub.filter)
+	return sub.shared || access.IsPrivateGroup(sub.filter)
 }
 
-// isChecked reports whether rights limit what the session gets. The caller holds s.mu.
+// isChecked reports whether permissions limit what the session gets. The caller holds
+// s.mu.
 func (s *Session) isChecked() bool { return s.b.access.HasAuthorizer() || s.restrictions != nil }
 
-// isOwnGroup reports whether the program or a bridge, on any node, is a member of "$share/…".
+// isOwnGroup reports whether the application or a bridge, on any node, is a member of "$share/…".
 func (b *Broker) isOwnGroup(name string) bool {
 	b.groups.mu.Lock()
 	isHere := b.groups.own[name] > 0
@@ -35,7 +37,8 @@ func (b *Broker) isOwnGroup(name string) bool {
 	})
 }
 
-// countOwnMember counts one more subscription of the program or a bridge in a group, or one less.
+// countOwnMember counts one more subscription of the application or a bridge in a group, or one
+// less.
 func (b *Broker) countOwnMember(name string, n int) {
 	b.groups.mu.Lock()
 	b.groups.own[name] += n
@@ -43,17 +46,15 @@ func (b *Broker) countOwnMember(name string, n int) {
 		delete(b.groups.own, name)
 	}
 	b.groups.mu.Unlock()
-	if b.cluster != nil {
-		b.cluster.routes.Count(ownGroupPrefix+name, n)
-	}
+	b.cluster.countRoute(ownGroupPrefix+name, n)
 	b.GroupChanged(name)
 }
 
 // GroupChanged is called when the members of "$share/…" have changed on any node. It does not wait.
 func (b *Broker) GroupChanged(name string) { b.groups.changed.Add(name) }
 
-// checkOwnGroups has the connected clients checked in each group that the program has just joined.
-// An absent client is checked when it returns.
+// checkOwnGroups has the connected clients checked in each group that the application has just
+// joined. An offline client is checked when it returns.
 func (b *Broker) checkOwnGroups() {
 	for b.groups.changed.Wait(b.life) {
 		for _, name := range b.groups.changed.Take() {
@@ -75,5 +76,6 @@ func (b *Broker) checkOwnGroups() {
 	}
 }
 
-// isOwn reports whether the subscription is one of the program or of a bridge.
-func (sub *Subscription) isOwn() bool { return sub.s == nil || isReserved(sub.s.clientID) }
+// isOwn reports whether the subscription is one of the application or of a
+// bridge.
+func (sub *Subscription) isOwn() bool { return sub.s == nil || naming.IsReserved(sub.s.clientID) }

@@ -8,7 +8,6 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/access"
-	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -114,31 +113,26 @@ func (c *Conn) readAuth(e *enhanced) ([]byte, error) {
 // method.
 func (e *enhanced) check(p *packets.Auth, want packets.ReasonCode) error {
 	fault := func(code packets.ReasonCode, field, problem, clause string) error {
+		if want == packets.ReAuthenticate {
+			clause = "MQTT-4.12.1-1"
+		}
 		return &packets.Error{
 			Code: code, Packet: packets.TypeAuth, Field: field, Problem: problem,
 			Clause: clause,
 		}
 	}
 	if p.ReasonCode != want {
-		clause := "MQTT-4.12.0-3"
-		if want == packets.ReAuthenticate {
-			clause = "MQTT-4.12.1-1"
-		}
 		return fault(packets.ProtocolError, "Reason Code",
-			fmt.Sprintf("is %v, where %v is due", p.ReasonCode, want), clause)
+			fmt.Sprintf("is %v, where %v is due", p.ReasonCode, want), "MQTT-4.12.0-3")
 	}
 	if p.Properties.AuthenticationMethod.Value != e.method {
-		clause := "MQTT-4.12.0-5"
-		if want == packets.ReAuthenticate {
-			clause = "MQTT-4.12.1-1"
-		}
 		return fault(packets.BadAuthenticationMethod, "Authentication Method",
-			"is not that of the CONNECT", clause)
+			"is not that of the CONNECT", "MQTT-4.12.0-5")
 	}
 	return nil
 }
 
-// handleAuth handles an AUTH after CONNACK, which begins or continues a re-authentication. Other
+// handleAuth handles an AUTH after CONNACK, which starts or continues a re-authentication. Other
 // packets are handled as usual meanwhile, and the client keeps its old Principal until the end.
 func (c *Conn) handleAuth(batch *Batch, p *packets.Auth) *connEnd {
 	e := c.readExtras().enhanced
@@ -166,7 +160,7 @@ func (c *Conn) handleAuth(batch *Batch, p *packets.Auth) *connEnd {
 	return nil
 }
 
-// reauthenticate begins or continues a re-authentication.
+// reauthenticate starts or continues a re-authentication.
 func (c *Conn) reauthenticate(e *enhanced, data []byte) error {
 	if e.exchange == nil {
 		e.due = time.Now().Add(c.limits.ConnectTimeout)
@@ -225,15 +219,15 @@ func (c *Conn) reauthenticatedAs(p *access.Principal) error {
 	if err := c.limitPrincipal(p); err != nil {
 		return err
 	}
-	c.ensureExtras().authCache = rights.PublishCache{}
+	c.ensureExtras().authCache = access.PublishCache{}
 	c.setDeadline(c.nextDue()) // the new login may expire at another time
-	c.s.mu.Lock()
+	c.s.lock()
 	w := c.s.will
 	current := c.s.conn == c
 	if current && !c.isAuthorized(c.b.Nano()) {
 		c.checkLater()
 	}
-	c.s.mu.Unlock()
+	c.s.unlock()
 	if w != nil && current && c.will {
 		w.setPrincipal(p)
 	}

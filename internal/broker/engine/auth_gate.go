@@ -8,9 +8,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/access"
-	"github.com/shoalmq/shoal/internal/broker/checks"
-	"github.com/shoalmq/shoal/internal/broker/health"
-	"github.com/shoalmq/shoal/internal/broker/rights"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -21,12 +19,12 @@ import (
 // A message that comes after the check is decided when the session takes it (Session.takes). All
 // older ones pass a gate when their turn comes, which each check and each connection sets anew. So
 // it does not matter how a message has got into the queue, or what has happened to the session
-// since. rights.Grants decides, and the gate asks the Authorizer where that needs an answer.
+// since. access.Grants decides, and the gate asks the Authorizer where that needs an answer.
 
 // gate implements core.Gate for one check of a connection. It is guarded by the session's lock.
 type gate struct {
 	c      *Conn
-	grants *rights.Grants
+	grants *access.Grants
 	// stoppedAt is the entry for which resolve runs, or 0.
 	stoppedAt uint64
 }
@@ -34,8 +32,8 @@ type gate struct {
 // maxQuestions is how many entries resolve looks at.
 const maxQuestions = 64
 
-// setGate makes the messages that wait for the client obey its present rights. The caller holds
-// s.mu, and calls sendQueued afterwards.
+// setGate makes the messages that wait for the client obey its present permissions. The caller
+// holds s.mu, and marks dueSend afterwards.
 func (s *Session) setGate() {
 	c := s.conn
 	if c == nil || c.local != nil || !s.isChecked() && s.readExtras().readers == nil {
@@ -81,25 +79,24 @@ func (g *gate) verdict(e *core.Entry) core.Verdict {
 func (g *gate) resolve() {
 	c, s := g.c, g.c.s
 	answers, answered := c.askAbout(c.context(), g.questions())
-	if !answered && !syncx.Sleep(c.context(), checks.RetryInterval) {
+	if !answered && !syncx.Sleep(c.context(), access.CheckRetryInterval) {
 		return // the next connection asks again
 	}
-	s.mu.Lock()
+	s.lock()
+	defer s.unlock()
 	if s.conn == c && s.queue.Gate() == g {
 		g.grants.Remember(answers)
 		g.redeliverDenied()
 		g.stoppedAt = 0
-		s.sendQueued(s.b.Nano())
+		s.mark(dueSend)
 	}
-	s.mu.Unlock()
-	c.Flush()
 }
 
 // questions returns the requests for the next entries that are undecided.
 func (g *gate) questions() questions {
 	s := g.c.s
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.lock()
+	defer s.unlock()
 	asked := make(questions)
 	seen := 0
 	s.queue.EntriesAfter(g.stoppedAt-1, func(e *core.Entry) bool {
@@ -114,7 +111,7 @@ func (g *gate) questions() questions {
 type questions map[string]access.Request
 
 // add adds the request for an entry, unless that is decided.
-func (q questions) add(grants *rights.Grants, e *core.Entry) {
+func (q questions) add(grants *access.Grants, e *core.Entry) {
 	if grants.Decide(e) != core.Undecided {
 		return
 	}
@@ -129,13 +126,13 @@ func (q questions) add(grants *rights.Grants, e *core.Entry) {
 // askAbout calls the Authorizer, and reports whether it has answered all requests. The caller holds
 // no lock.
 func (c *Conn) askAbout(ctx context.Context, requests questions,
-) (_ map[string]rights.Restriction, answered bool) {
+) (_ map[string]access.Restriction, answered bool) {
 	b := c.b
 	ctx, cancel := context.WithTimeout(ctx, b.limits.Load().ConnectTimeout)
 	defer cancel()
-	answers := make(map[string]rights.Restriction, len(requests))
+	answers := make(map[string]access.Restriction, len(requests))
 	for subject, request := range requests {
-		var r rights.Restriction
+		var r access.Restriction
 		request.ClientID = c.s.clientID
 		request.Principal = c.who.Load().principal
 		request.Restriction = &r
@@ -143,7 +140,7 @@ func (c *Conn) askAbout(ctx context.Context, requests questions,
 		case err == nil:
 			answers[subject] = r
 		case !access.IsUndecided(ctx, err):
-			answers[subject] = rights.Suspension
+			answers[subject] = access.Suspension
 		}
 	}
 	return answers, len(answers) == len(requests)
@@ -192,7 +189,8 @@ func (s *Session) removeDenied(choose func(e *core.Entry) bool) {
 		if s.goesToGroup(&e) {
 			forGroups = append(forGroups, e)
 		} else {
-			s.dropReserved(&e, metrics.DropNotAuthorized, health.Cause{Limit: health.AccessRules})
+			s.dropReserved(&e, metrics.DropNotAuthorized,
+				limits.Cause{Limit: limits.CauseAccessRules})
 		}
 	}
 	if len(forGroups) > 0 {
@@ -202,11 +200,11 @@ func (s *Session) removeDenied(choose func(e *core.Entry) bool) {
 }
 
 func (s *Session) reportDenied(e *core.Entry) {
-	s.reportDrop(e, metrics.DropNotAuthorized, health.Cause{Limit: health.AccessRules})
+	s.reportDrop(e, metrics.DropNotAuthorized, limits.Cause{Limit: limits.CauseAccessRules})
 }
 
-// Messages of QoS 0 have no place in the queue. They wait in memory, in three places: for a check
-// or an interceptor, behind retained messages, and for a slow client.
+// QoS 0 messages have no place in the queue. They wait in memory, in three places: for a check or
+// an interceptor, behind retained messages, and for a slow client.
 
 func (s *Session) hasWaitingQoS0(c *Conn) bool {
 	return len(c.check.deferred.All()) > 0 || s.replays != nil || !c.qos0.IsEmpty()

@@ -8,8 +8,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/access"
-	"github.com/shoalmq/shoal/internal/broker/health"
-	"github.com/shoalmq/shoal/internal/broker/rights"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -24,14 +23,14 @@ func (c *Conn) mayPublish(batch *Batch, p *packets.Publish) *refusal {
 	if epoch := c.b.access.Epoch().Now(); cache.Epoch != epoch {
 		c.updateAuthCache(cache, epoch)
 	}
-	key := rights.Publish{Topic: p.TopicName, QoS: p.QoS, Retain: p.Retain}
+	key := access.PublishKey{Topic: p.TopicName, QoS: p.QoS, Retain: p.Retain}
 	answer, validity := cache.Get(key, int64(batch.now.Sub(c.b.began)))
 	var cause error
-	if validity != rights.Valid {
+	if validity != access.CacheValid {
 		key.Topic = strings.Clone(key.Topic)
 		err := c.askToPublish(batch, key, validity)
 		now, isUndecided := int64(time.Since(c.b.began)), errs.IsTemporary(err)
-		if !isUndecided || validity == rights.Unknown {
+		if !isUndecided || validity == access.NotCached {
 			answer, cause = answerOf(err), err
 		}
 		if isUndecided {
@@ -53,23 +52,23 @@ func (c *Conn) mayPublish(batch *Batch, p *packets.Publish) *refusal {
 }
 
 // undecided is the cause for which a message is held until the Authorizer decides.
-var undecided = health.Cause{Limit: health.Authorizer}
+var undecided = limits.Cause{Limit: limits.CauseAuthorizer}
 
 // updateAuthCache brings the cache into a new epoch.
-func (c *Conn) updateAuthCache(cache *rights.PublishCache, epoch uint32) {
+func (c *Conn) updateAuthCache(cache *access.PublishCache, epoch uint32) {
 	switch {
 	case c.b.access.Renew(cache.Epoch, c.principal) == epoch:
 	case c.b.access.Epoch().IsOnlyRefreshedSince(cache.Epoch):
 		cache.Expire()
 	default:
-		*cache = rights.PublishCache{}
+		*cache = access.PublishCache{}
 	}
 	cache.Epoch = epoch
 }
 
-func (c *Conn) askToPublish(batch *Batch, p rights.Publish, known rights.Validity) error {
+func (c *Conn) askToPublish(batch *Batch, p access.PublishKey, known access.Validity) error {
 	timeout := c.b.limits.Load().ConnectTimeout
-	if known == rights.Expired {
+	if known == access.CacheExpired {
 		timeout = min(timeout, renewTimeout)
 	}
 	ctx, cancel := context.WithTimeout(c.context(), timeout)
@@ -83,11 +82,11 @@ func (c *Conn) askToPublish(batch *Batch, p rights.Publish, known rights.Validit
 	return err
 }
 
-func answerOf(err error) rights.Answer {
+func answerOf(err error) access.PublishAnswer {
 	if err == nil {
-		return rights.Answer{}
+		return access.PublishAnswer{}
 	}
-	return rights.Answer{
+	return access.PublishAnswer{
 		Code: errs.ReasonCodeOf(err, packets.NotAuthorized), Reason: errs.ReasonStringOf(err),
 	}
 }

@@ -3,16 +3,17 @@ package engine
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/access"
-	"github.com/shoalmq/shoal/internal/broker/recheck"
+	"github.com/shoalmq/shoal/internal/state/naming"
 	"github.com/shoalmq/shoal/packets"
 )
 
-// The Reviewer says whether a login is still valid. It is asked after each change of rights, before
-// the client gets another message (auth_check.go). Most sources of users report no changes, so it
-// is also asked about each client once a minute. Messages do not wait for that review.
+// The Reviewer says whether a login is still valid. It is asked after each change of permissions,
+// before the client gets another message (auth_check.go). Most sources of users report no changes,
+// so it is also asked about each client once a minute. Messages do not wait for that review.
 
 // isReviewed reports whether the connection gets the regular reviews.
 func (c *Conn) isReviewed() bool {
@@ -41,9 +42,42 @@ func (c *Conn) review(ctx context.Context) (stays bool) {
 			c.kick(closeReason{
 				code:      errs.ReasonCodeOf(err, packets.NotAuthorized),
 				reason:    errs.ReasonStringOf(err),
-				isRevoked: !errors.Is(err, recheck.ErrLogInAgain),
+				isRevoked: !errors.Is(err, access.ErrLogInAgain),
 			})
 			return false
 		}
+	}
+}
+
+// Revoke is shoal.Broker.Revoke for this node.
+func (b *Broker) Revoke(ctx context.Context, u access.User) error {
+	b.access.Revoke(u) // first, so that a client that connects again is looked up
+	conns := slices.DeleteFunc(b.conns.ofUser(u.Name), func(c *Conn) bool {
+		who := c.who.Load()
+		return c.local != nil || !u.Is(who.principal.Tenant, who.principal.Name)
+	})
+	for _, c := range conns {
+		c.outdateRights()
+		c.kick(closeReason{
+			code: packets.NotAuthorized, reason: access.ReasonRevoked, isRevoked: true,
+		})
+	}
+	// A hook of one of these connections may be the caller, so the wait has a limit.
+	ending, cancel := context.WithTimeout(ctx, CloseTimeout)
+	defer cancel()
+	for _, c := range conns {
+		c.awaitStopped(ending, CloseTimeout)
+	}
+	for w := range b.wills.delayed.Range {
+		w.(*Will).revoke(u)
+	}
+	return b.access.Revocations().Tell(ctx, u)
+}
+
+// revoke cancels a delayed will if it is that of a user.
+func (w *Will) revoke(u access.User) {
+	client := w.clientInfo()
+	if tenant, _ := naming.SplitTenant(client.ClientID); u.Is(tenant, client.Principal.Name) {
+		AwaitCancelled(w.cancelByClient())
 	}
 }

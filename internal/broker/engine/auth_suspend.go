@@ -4,7 +4,7 @@ import (
 	"errors"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
-	"github.com/shoalmq/shoal/internal/broker/rights"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -13,14 +13,14 @@ import (
 // its group. It is checked like any other, and once a minute, and works again when it is allowed.
 //
 // The suspension is stored with the subscription, because the Authorizer may be unable to decide
-// about an absent client after a restart or a failover. Such a client may miss messages although
+// about an offline client after a restart or a failover. Such a client may miss messages although
 // its right is back, so its session is marked as after a loss.
 //
 // With Compatibility.EndDeniedSubscriptions, it ends instead (applyRights, revokeIfRefused). That
-// cannot be undone, so it is only suspended while the client is absent.
+// cannot be undone, so it is only suspended while the client is offline.
 
 // checkRestored is called when a session is complete after a restart or a failover. No message
-// would begin the check of a member that has left its group, or of a queue that refuses. The caller
+// would start the check of a member that has left its group, or of a queue that refuses. The caller
 // holds s.mu.
 func (s *Session) checkRestored() {
 	if s.restrictions != nil || s.isProtected() && s.b.access.HasAuthorizer() {
@@ -30,7 +30,7 @@ func (s *Session) checkRestored() {
 
 // setRight gives a subscription a Restriction, which may be suspension, unless it has ended or was
 // replaced. The caller holds s.mu.
-func (s *Session) setRight(sub *Subscription, r rights.Restriction) {
+func (s *Session) setRight(sub *Subscription, r access.Restriction) {
 	if s.subs.Get(sub.filter) != sub || !s.phase.Lives() {
 		return
 	}
@@ -47,16 +47,14 @@ func (s *Session) setRight(sub *Subscription, r rights.Restriction) {
 }
 
 // updateMember lets a shared subscription leave its group or return to it, after its suspension has
-// begun or ended. The caller holds s.mu.
+// started or ended. The caller holds s.mu.
 func (s *Session) updateMember(sub *Subscription) {
 	if s.restrictions.Suspends(sub.filter) {
 		s.b.leave(sub)
 	} else {
 		s.b.join(sub, nil)
 	}
-	if cl := s.b.cluster; cl != nil {
-		cl.routes.Refresh(sub.filter)
-	}
+	s.b.cluster.refreshRoute(sub.filter)
 	s.reviewProtection()
 }
 
@@ -74,26 +72,26 @@ func (c *Conn) revokeIfRefused(filter string, err error) {
 	}
 	denied := errors.As(err, new(deniedError))
 	s := c.s
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.lock()
+	defer s.unlock()
 	old := s.subs.Get(filter)
 	if old == nil {
 		return
 	}
 	if denied && !c.b.cfg.Compatibility.EndDeniedSubscriptions {
-		s.setRight(old, rights.Suspension)
+		s.setRight(old, access.Suspension)
 		s.dropDenied()
 	} else {
 		s.revoke([]*Subscription{old})
 	}
-	s.sendQueued(c.b.Nano())
+	s.sendNow(c.b.Nano())
 }
 
 // expireRestrictions reports whether the session is checked once a minute, and makes that check
-// due. Otherwise a check begins when a message is to be sent, and such a session may never get one.
+// due. Otherwise a check starts when a message is to be sent, and such a session may never get one.
 func (s *Session) expireRestrictions() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.lock()
+	defer s.unlock()
 	c := s.conn
 	if c == nil {
 		return (&references{restrictions: s.restrictions, extras: s.extras}).isCheckedAgain()
@@ -105,7 +103,7 @@ func (s *Session) expireRestrictions() bool {
 	return true
 }
 
-// isCheckedAgain is expireRestrictions for the session of an absent client.
+// isCheckedAgain is expireRestrictions for the session of an offline client.
 func (refs *references) isCheckedAgain() bool {
 	return refs.restrictions.SuspendsAny() || refs.extras != nil && refs.extras.firstUnchecked != 0
 }

@@ -7,18 +7,17 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
-	"github.com/shoalmq/shoal/internal/broker/ownqueue"
-	"github.com/shoalmq/shoal/internal/broker/streamname"
-	"github.com/shoalmq/shoal/internal/broker/tenancy"
+	"github.com/shoalmq/shoal/internal/broker/limits"
+	"github.com/shoalmq/shoal/internal/state/naming"
 	"github.com/shoalmq/shoal/packets"
 )
 
-// The client of a tenant gets tenancy.Prefix in front of its ClientID and of its mount point. That
-// is all that keeps tenants apart: sessions, topics, groups and wills differ by these names.
-// Package tenancy has the limits, and this file has what the engine and its Limiter ask each other.
+// The client of a tenant gets naming.TenantPrefix in front of its ClientID and of its mount point.
+// That is all that keeps tenants apart: sessions, topics, groups and wills differ by these names.
+// limits.Tenants has the limits, and this file has what the engine and its Limiter ask each other.
 
 // Tenants returns the Limiter of the broker.
-func (b *Broker) Tenants() *tenancy.Limiter { return b.tenants }
+func (b *Broker) Tenants() *limits.Tenants { return b.tenants }
 
 // SawTenant reports whether a client with a tenant has connected to this node.
 func (b *Broker) SawTenant() bool { return b.sawTenant.Load() }
@@ -32,7 +31,7 @@ func (c *Conn) qualifyClientID(own string) (string, error) {
 	if tenant == "" {
 		return own, nil
 	}
-	if err := tenancy.Check(tenant); err != nil {
+	if err := naming.CheckTenant(tenant); err != nil {
 		return "", &errs.Error{
 			ReasonCode: packets.NotAuthorized,
 			Err:        fmt.Errorf("the Authenticator returned an invalid Tenant: %w", err),
@@ -41,17 +40,17 @@ func (c *Conn) qualifyClientID(own string) (string, error) {
 	if !c.b.sawTenant.Load() {
 		c.b.sawTenant.Store(true)
 	}
-	id := tenancy.Prefix(tenant) + own
+	id := naming.TenantPrefix(tenant) + own
 	return id, checkClientID(id)
 }
 
 // tenant returns the tenant against whose limits the session counts, or "".
 func (s *Session) tenant() string {
-	tenant, _ := tenancy.Split(s.clientID)
+	tenant, _ := naming.SplitTenant(s.clientID)
 	return tenant
 }
 
-// admitForTenant asks whether the tenant of the client, if it has one, has room for it.
+// admitForTenant asks whether the tenant of the client, if it has one, has space for it.
 func (c *Conn) admitForTenant(ctx context.Context) (err error) {
 	if tenant := c.principal.Tenant; tenant != "" {
 		c.ensureExtras().admission, err = c.b.tenants.Admit(ctx, tenant, c.clientID,
@@ -76,18 +75,18 @@ func (c *Conn) keepTenantRates(batch *Batch, size int) *refusal {
 	return &refusal{code: packets.ServerBusy, drop: metrics.DropRateLimited, closing: true}
 }
 
-// tenantConn implements tenancy.Conn.
+// tenantConn implements limits.TenantConn.
 type tenantConn Conn
 
-func (c *tenantConn) Traffic() tenancy.Traffic {
-	return tenancy.Traffic(c.traffic.Counts())
+func (c *tenantConn) Traffic() limits.TenantTraffic {
+	return limits.TenantTraffic(c.traffic.Counts())
 }
 
 func (c *tenantConn) Close(why *errs.Error) {
 	(*Conn)(c).kick(closeReason{code: why.ReasonCode, reason: why.Reason})
 }
 
-// tenantSource implements tenancy.Engine.
+// tenantSource implements limits.TenantEngine.
 type tenantSource Broker
 
 func (b *tenantSource) HasSession(clientID string) bool {
@@ -95,11 +94,11 @@ func (b *tenantSource) HasSession(clientID string) bool {
 }
 
 func (b *tenantSource) StreamSessions(tenant string) []string {
-	prefix := streamname.SessionPrefix
+	prefix := naming.StreamPrefix
 	if tenant != "" {
-		prefix = streamname.TenantPrefix(tenant)
+		prefix = naming.TenantStreamsPrefix(tenant)
 	}
-	return (*Broker)(b).ownSessionsBelow(prefix, ownqueue.Stream, "")
+	return (*Broker)(b).systemSessionsBelow(prefix, naming.KindStream, "")
 }
 
 // hasSession reports whether a client has a session on any node.

@@ -3,7 +3,7 @@ package engine
 import (
 	"iter"
 
-	"github.com/shoalmq/shoal/internal/broker/rights"
+	"github.com/shoalmq/shoal/internal/broker/access"
 )
 
 // After a change of single users, only their connections are checked, and those whose principal is
@@ -23,11 +23,11 @@ func (c *Conn) renewRights() bool {
 }
 
 // leaveRights gives the session the renewed check of a connection that has just ended. The session
-// must be offline already, so that the pass after a later change counts the client as absent. The
+// must be offline already, so that the pass after a later change counts the client as offline. The
 // caller holds the session's lock.
 func (c *Conn) leaveRights() {
 	if c.s.rightsStamp != 0 && !c.areRightsOutdated() {
-		c.s.rightsStamp = rights.StampOf(c.check.epoch)
+		c.s.rightsStamp = access.StampOf(c.check.epoch)
 	}
 }
 
@@ -47,7 +47,7 @@ func (b *Broker) outdatedAfter(names []string) iter.Seq[*Session] {
 }
 
 // hasAbsentClients reads both counts under one lock. A new client could otherwise connect between
-// the two reads, and make up for an absent one.
+// the two reads, and make up for an offline one.
 func (b *Broker) hasAbsentClients() bool {
 	r := &b.sessions
 	r.mu.RLock()

@@ -10,13 +10,10 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/codec"
-	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/broker/sweeps"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
-	"github.com/shoalmq/shoal/internal/state/sessioncopy"
 	"github.com/shoalmq/shoal/internal/store/sessionkv"
-	"github.com/shoalmq/shoal/internal/store/spool"
 	"github.com/shoalmq/shoal/topics"
 )
 
@@ -40,35 +37,33 @@ func (w *WillCopy) Check() error {
 
 // Copy returns a copy of the session, and the Session for CopyMore. ok is false if this node does
 // not have all of it.
-func (s *Session) Copy() (c *sessioncopy.Copy, from *Session, ok bool) {
+func (s *Session) Copy() (c *fsm.SessionCopy, from *Session, ok bool) {
 	// The broadcasts that an earlier Session has missed may have left the list.
 	from = s.lockLive()
 	if from == nil {
 		from = s
-		from.mu.Lock()
+		from.lock()
 	}
-	defer from.mu.Unlock()
+	defer from.unlock()
 	c, ok = from.copy()
 	return c, from, ok
 }
 
 // copy is Copy for a caller that holds s.mu.
-func (s *Session) copy() (c *sessioncopy.Copy, ok bool) {
+func (s *Session) copy() (c *fsm.SessionCopy, ok bool) {
 	if s.phase.Collects() || s.isAtAnotherNode() {
 		return nil, false
 	}
-	if s.expiry == 0 || s.phase == phase.Ended {
-		return sessioncopy.Of(s.clientID, 0, &s.queue), true
+	if s.expiry == 0 || s.phase == PhaseEnded {
+		return fsm.CopyOf(s.clientID, 0, &s.queue.Session), true
 	}
-	c = sessioncopy.Of(s.clientID, s.expiry, &s.queue)
+	c = fsm.CopyOf(s.clientID, s.expiry, &s.queue.Session)
 	c.DisconnectedAt, c.Creator = s.disconnectedUnix(), s.creator.get()
 	if s.lags() {
-		s.b.broadcasts.mu.RLock()
-		c.AddMissed(s.missedEntries(&s.b.broadcasts.list))
-		s.b.broadcasts.mu.RUnlock()
+		c.AddMissed(s.missedEntries())
 	}
 	for sub := range s.subs.All() {
-		c.Subscriptions = append(c.Subscriptions, sessioncopy.Subscription{
+		c.Subscriptions = append(c.Subscriptions, fsm.CopiedSubscription{
 			Subscription: sub.stored().Subscription, IDs: sub.ids(),
 			RetainedPending: sub.retainedPending, Cursor: sub.cursor().Clone(),
 		})
@@ -76,21 +71,21 @@ func (s *Session) copy() (c *sessioncopy.Copy, ok bool) {
 	return c, true
 }
 
-// CopyMore replaces the Entries of a copy by the next page; see sessioncopy.Page.End. For ok, see
+// CopyMore replaces the Entries of a copy by the next page; see fsm.CopyPage.End. For ok, see
 // Copy.
-func (s *Session) CopyMore(ctx context.Context, c *sessioncopy.Copy,
+func (s *Session) CopyMore(ctx context.Context, c *fsm.SessionCopy,
 ) (reserved []core.Entry, ok bool, err error) {
 	page := c.NextPage(core.Size{Len: sweeps.PageLen, Bytes: sweeps.PageBytes})
-	err = s.eachEntryAfter(ctx, c.After, page.Add)
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	err = s.eachEntry(ctx, c.After, page.Add)
+	s.lock()
+	defer s.unlock()
 	if s.phase.Collects() || s.isAtAnotherNode() || errors.Is(err, ErrNotOwner) {
 		if !c.MayMove() {
 			return nil, true, fmt.Errorf("the session %q has moved while its queue was copied", s.clientID)
 		}
 		return nil, false, nil
 	}
-	return page.End(&s.queue), true, err
+	return page.End(&s.queue.Session), true, err
 }
 
 // ClientIDs returns the ClientIDs of all sessions, in a cluster those of all nodes. With
@@ -122,7 +117,7 @@ func (b *Broker) CopyWills() (list []WillCopy) {
 		return list
 	}
 	for _, s := range b.sessions.allLive() {
-		s.mu.Lock()
+		s.lock()
 		if w := s.will; w != nil {
 			w.mu.Lock()
 			if !w.done {
@@ -130,7 +125,7 @@ func (b *Broker) CopyWills() (list []WillCopy) {
 			}
 			w.mu.Unlock()
 		}
-		s.mu.Unlock()
+		s.unlock()
 	}
 	return list
 }
@@ -176,14 +171,14 @@ func (b *Broker) MemoryLimit() int64 { return b.memory.Limit() }
 // HasPagedStore reports whether any queue can leave memory.
 func (b *Broker) HasPagedStore() bool { return b.pager != nil }
 
-// PagesQueues reports whether the queues of absent clients leave memory.
+// PagesQueues reports whether the queues of offline clients leave memory.
 func (b *Broker) PagesQueues() bool {
 	return b.pager != nil && b.pager.store.Pages() && !b.RestoresWhole("")
 }
 
 // MayShareBody reports whether an imported entry may refer to a stored body; see sharesBody.
 func (b *Broker) MayShareBody(m *core.Message) bool {
-	return b.cluster == nil && b.pager != nil && len(m.Payload) >= spool.ShareFrom &&
+	return b.cluster == nil && b.pager != nil && len(m.Payload) >= sessionkv.ShareFrom &&
 		m.ID.Origin > storedWillOrigin
 }
 
@@ -192,7 +187,7 @@ func (cl *Cluster) Node() Node { return cl.node }
 
 // ToStored converts a copy, without its entries, for ImportSessions. It fails if the Capabilities
 // of this broker do not allow one of the subscriptions.
-func (b *Broker) ToStored(c *sessioncopy.Copy) (*fsm.Session, error) {
+func (b *Broker) ToStored(c *fsm.SessionCopy) (*fsm.Session, error) {
 	now := b.Now().Add(time.Second - 1).Unix() // rounded up, as in disconnectedUnix
 	stored := &fsm.Session{
 		Expiry: c.Expiry, DisconnectedAt: min(c.DisconnectedAt, now), Top: c.Last,
@@ -222,17 +217,14 @@ func (b *Broker) ImportSessions(ctx context.Context, list []FailoverSession) err
 	for i := range list {
 		b.importSession(list[i].ClientID, list[i].Stored)
 	}
-	return b.FlushImported(ctx)
+	return b.FlushStore(ctx)
 }
 
 func (b *Broker) importSession(id string, stored *fsm.Session) {
 	s := b.newSession(id)
 	s.setCreator(stored.Creator())
-	s.expiry = stored.Expiry
 	s.disconnectedAt = b.Nano()
-	if stored.DisconnectedAt != 0 {
-		s.disconnectedAt = time.Unix(stored.DisconnectedAt, 0).UnixNano()
-	}
+	s.restoreExpiry(stored)
 	for _, e := range stored.Entries {
 		s.queue.Resume(e)
 	}
@@ -242,10 +234,7 @@ func (b *Broker) importSession(id string, stored *fsm.Session) {
 	}
 	s.Visit(s.countInQuota)
 	b.sessions.put(s)
-	s.Visit(func() {
-		s.storeOnConnect()
-		s.page(b.Nano())
-	})
+	s.Visit(s.storeOnConnect)
 }
 
 // ImportSubscriptions gives an imported session the subscriptions of stored.
@@ -265,8 +254,8 @@ func (s *Session) ImportSubscriptions(stored *fsm.Session) error {
 
 // StoreImported stores the whole of a session that a node of a cluster has just created.
 func (s *Session) StoreImported() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.lock()
+	defer s.unlock()
 	if s.phase.Lives() {
 		s.b.journal.Replace(s)
 		s.Replaced()
@@ -277,12 +266,12 @@ func (s *Session) StoreImported() {
 // numbers, from which their packet identifiers follow. Later entries get numbers after last. A
 // session that was deleted meanwhile takes none.
 func (s *Session) ImportEntries(entries []core.Entry, last uint64) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.lock()
+	defer s.unlock()
 	switch {
-	case s.phase == phase.Ended:
+	case s.phase == PhaseEnded:
 		return nil
-	case s.phase != phase.Owned || s.readExtras().offered != nil || s.IsOutdated():
+	case s.phase != PhaseOwned || s.place.wasOffered() || s.place.IsOutdated():
 		return fmt.Errorf("the client %q has connected meanwhile", s.clientID)
 	}
 	for _, e := range entries {
@@ -290,78 +279,64 @@ func (s *Session) ImportEntries(entries []core.Entry, last uint64) error {
 		s.queue.PushUnlimited(e)
 	}
 	s.queue.Skip(last)
-	if s.isStream() {
-		s.openHistory()
-	}
+	s.stream().noteOpening()
 	return nil
 }
 
 // ImportExpiry gives an imported session its Session Expiry Interval, unless its client has
 // returned.
 func (s *Session) ImportExpiry(expiry uint32) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.phase == phase.Owned && s.conn == nil {
+	s.lock()
+	defer s.unlock()
+	if s.phase == PhaseOwned && s.conn == nil {
 		s.expiry = expiry
 		s.LogMeta()
 		s.startExpiry(max(s.remainingExpiry(), 0))
-		if s.own != nil {
-			s.reviewOwn()
-		}
+		s.system.review()
 	}
 }
 
 // Append adds messages to the queue of the session, whatever its limits. A full queue may exceed
 // them, and its backup must be restored whole.
-//
-// The messages of a stream keep their numbers, from which their positions follow. So those are left
-// out whose numbers the stream has used already.
-func (s *Session) Append(entries []core.Entry) (err error) {
-	s.mu.Lock()
-	leftOut := 0
-	if s.isStream() && s.queue.Len() == 0 {
-		s.own.isImporting = true
+func (s *Session) Append(entries []core.Entry) error {
+	if q := s.stream(); q != nil {
+		return q.restore(entries)
 	}
+	s.lock()
+	defer s.unlock()
 	for _, e := range entries {
-		if s.isStream() && e.Seq <= s.queue.Last() {
-			leftOut++
-			continue
+		if err := s.appendEntry(e, 0); err != nil {
+			return err
 		}
-		if s.isStream() && s.phase == phase.Owned {
-			s.queue.Skip(e.Seq - 1)
-		}
-		e.Seq = 0
-		e.PacketID = 0
-		e.State = core.Queued
-		e.SharesBody = false
-		if s.phase != phase.Owned {
-			err = fmt.Errorf("the session %q takes no more messages", s.clientID)
-			break
-		}
-		s.queue.PushUnlimited(e)
 	}
-	s.sendQueued(s.b.Nano())
-	c := s.conn
-	s.mu.Unlock()
-	if c != nil {
-		c.Flush()
+	return nil
+}
+
+// appendEntry gives an entry a number that is greater than after. The caller holds s.mu.
+func (s *Session) appendEntry(e core.Entry, after uint64) error {
+	if s.phase != PhaseOwned {
+		return fmt.Errorf("the session %q takes no more messages", s.clientID)
 	}
-	if leftOut > 0 {
-		s.b.log.Warn("messages of a stream are not restored, because it has used their positions",
-			"client_id", s.clientID, "count", leftOut)
-	}
-	return err
+	e.SharesBody = false
+	s.queue.Skip(after)
+	s.queue.PushUnlimited(e)
+	s.mark(dueSend)
+	return nil
 }
 
 // ImportCursors follows the last Append. It gives the session the cursors of a copy, which has no
-// entries. A history keeps its own if it has had messages before.
-func (s *Session) ImportCursors(c *sessioncopy.Copy) error {
-	s.mu.Lock()
-	isUsed := s.isStream() && s.queue.Len() > 0 && !s.own.isImporting
-	s.mu.Unlock()
+// entries.
+func (s *Session) ImportCursors(c *fsm.SessionCopy) error {
+	if q := s.stream(); q != nil {
+		return q.restoreCursors(c)
+	}
+	return s.importCursors(c, "")
+}
+
+// importCursors also imports the subscription with the filter always if that has no cursor.
+func (s *Session) importCursors(c *fsm.SessionCopy, always string) error {
 	for _, copied := range c.Subscriptions {
-		isNumbering := s.isStream() && copied.TopicFilter == s.clientID
-		if isUsed || copied.Cursor == nil && !isNumbering {
+		if copied.Cursor == nil && copied.TopicFilter != always {
 			continue
 		}
 		sub := newSubscription(copied.TopicFilter, copied.QoS, nil)
@@ -373,23 +348,7 @@ func (s *Session) ImportCursors(c *sessioncopy.Copy) error {
 			return err
 		}
 	}
-	if s.isStream() && !isUsed {
-		s.Visit(func() {
-			s.queue.Skip(c.Last)
-			s.own.isImporting = false
-			s.openHistory()
-		})
-	}
 	return nil
-}
-
-// FlushImported returns when the sessions, and the retained messages and bans of a broker without a
-// cluster, are stored.
-func (b *Broker) FlushImported(ctx context.Context) error {
-	if b.journal == nil {
-		return nil
-	}
-	return b.FlushStore(ctx)
 }
 
 // ImportWill adds a will to a broker without a cluster, as that of a connection which a crash has
@@ -435,5 +394,5 @@ func (b *Broker) PublishImportedWills(ctx context.Context) error {
 		w.ConnectionEnded(false)
 	}
 	b.publishRestored()
-	return b.FlushImported(ctx)
+	return b.FlushStore(ctx)
 }

@@ -6,7 +6,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/ipnet"
 	"github.com/shoalmq/shoal/internal/broker/access"
-	"github.com/shoalmq/shoal/internal/broker/admission"
+	"github.com/shoalmq/shoal/internal/broker/bans"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -52,7 +52,7 @@ func (c *Conn) outdateRights() {
 }
 
 // banned returns the ban that applies to an authenticated client, or nil.
-func (c *Conn) banned() *admission.Ban {
+func (c *Conn) banned() *bans.Ban {
 	who := c.who.Load()
 	if who == nil || c.local != nil {
 		return nil
@@ -62,7 +62,7 @@ func (c *Conn) banned() *admission.Ban {
 }
 
 // kickBanned ends the connection of a banned client, which gets no message meanwhile.
-func (c *Conn) kickBanned(ban *admission.Ban) {
+func (c *Conn) kickBanned(ban *bans.Ban) {
 	if c.local != nil { // a banned user may have the name of one of the broker's own sessions
 		return
 	}
@@ -72,16 +72,13 @@ func (c *Conn) kickBanned(ban *admission.Ban) {
 
 // disconnectBanned ends the connections that a ban applies to. Connections that are being set up
 // check the bans themselves.
-func (b *Broker) disconnectBanned(ban admission.Ban) {
+func (b *Broker) disconnectBanned(ban bans.Ban) {
 	if ban.ClientID != "" {
 		s := b.sessions.liveSession(ban.ClientID)
 		if s == nil {
 			return
 		}
-		s.mu.Lock()
-		c := s.conn
-		s.mu.Unlock()
-		if c != nil {
+		if c := s.currentConn(); c != nil {
 			c.kickBanned(&ban)
 		}
 		return

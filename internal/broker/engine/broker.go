@@ -19,31 +19,17 @@ import (
 	"github.com/shoalmq/shoal/internal/base/sorted"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/access"
-	"github.com/shoalmq/shoal/internal/broker/admission"
-	"github.com/shoalmq/shoal/internal/broker/backlog"
 	"github.com/shoalmq/shoal/internal/broker/backpressure"
 	"github.com/shoalmq/shoal/internal/broker/bans"
-	"github.com/shoalmq/shoal/internal/broker/checks"
-	"github.com/shoalmq/shoal/internal/broker/drops"
-	"github.com/shoalmq/shoal/internal/broker/events"
-	"github.com/shoalmq/shoal/internal/broker/health"
-	"github.com/shoalmq/shoal/internal/broker/keeper"
 	"github.com/shoalmq/shoal/internal/broker/lifecycle"
 	"github.com/shoalmq/shoal/internal/broker/limits"
-	"github.com/shoalmq/shoal/internal/broker/listeners"
-	"github.com/shoalmq/shoal/internal/broker/listlimit"
-	"github.com/shoalmq/shoal/internal/broker/quota"
-	"github.com/shoalmq/shoal/internal/broker/recheck"
-	"github.com/shoalmq/shoal/internal/broker/reserved"
+	"github.com/shoalmq/shoal/internal/broker/monitor"
+	"github.com/shoalmq/shoal/internal/broker/persist"
 	"github.com/shoalmq/shoal/internal/broker/retain"
-	"github.com/shoalmq/shoal/internal/broker/sys"
-	"github.com/shoalmq/shoal/internal/broker/tenancy"
-	"github.com/shoalmq/shoal/internal/broker/trace"
-	"github.com/shoalmq/shoal/internal/broker/warnings"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/state/table"
 	"github.com/shoalmq/shoal/internal/store/kv"
-	"github.com/shoalmq/shoal/internal/store/spool"
+	"github.com/shoalmq/shoal/internal/store/sessionkv"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -51,9 +37,9 @@ import (
 // Broker is the MQTT broker of one node. Package shoal documents its exported methods, all of
 // which may be called concurrently.
 //
-// No goroutine owns it: the reader of a connection, or a caller of the program, does all the work
-// for a message itself. Its fields are set before the first connection, are atomic, or have their
-// own lock.
+// No goroutine owns it: the reader of a connection, or a caller of the application, does all the
+// work for a message itself. Its fields are set before the first connection, are atomic, or have
+// their own lock.
 type Broker struct {
 	*lifecycle.Stage
 	control lifecycle.Control
@@ -77,55 +63,58 @@ type Broker struct {
 	withdrawals   withdrawalWatchers
 	retainedStore retain.Store
 	wills         storedWills
-	banList       admission.BanList
+	banList       bans.List
 	tables        table.State
 	durability    ack.Durability // for messages that do not come from a listener
-	connLimits    *admission.ConnectionLimiter
-	userLimits    admission.UserLimiter
-	rateLimits    atomic.Pointer[admission.RateLimiters] // nil without limits
+	connLimits    *limits.ConnectionLimiter
+	userLimits    limits.UserLimiter
+	rateLimits    atomic.Pointer[limits.RateLimiters] // nil without limits
 	bans          *bans.Service
 	sessions      Sessions
 	broadcasts    broadcasts
 	totals        totals
-	own           ownQueues
+	system        systemQueues
 	stillEnding   sync.Map // has each *Session whose end takes longer than RedeliverTimeout
-	drops         *drops.Reporter
-	tenants       *tenancy.Limiter
+	drops         *monitor.Drops
+	tenants       *limits.Tenants
 	sawTenant     atomic.Bool    // a Principal with a Tenant has connected
 	memory        *memory.Budget // nil without a limit
-	loaded        spool.Loaded
-	reservedIDs   reserved.IDs
-	endings       events.Endings
-	lastSince     atomic.Uint64 // see nextSince
+	loaded        sessionkv.LoadedQueue
+	reservedIDs   SystemIDs
+	endings       monitor.Endings
+	// redeliveries counts messages of shared groups that are being redelivered or relayed, and
+	// sessions that wait to redeliver them.
+	redeliveries syncx.PendingCount
+	lastSince    atomic.Uint64 // see nextSince
 
-	keeper  *keeper.Keeper
+	keeper  *persist.Manager
 	journal *journal // nil if nothing is stored
 	// localWriter writes retained messages, bans and wills to the Storage of a broker without a
 	// cluster. It is nil if there is none. Sessions are written through the journal.
 	localWriter    *kv.Writer
-	bodies         *spool.Bodies // those that sessions share in that Storage
+	bodies         *sessionkv.Bodies // those that sessions share in that Storage
 	pager          *pager
-	backlog        *backlog.Limit
+	backlog        *limits.Backlog
 	lagging        atomic.Pointer[storedFilters]
 	longQueues     longQueues
 	space          spaceSharing
-	cluster        *Cluster  // nil without a cluster
-	storeRefusedAt sync.Map  // a time.Time for each *kv.Writer; see mayStillFailElsewhere
-	sys            *sys.Tree // nil if the $SYS tree is turned off
+	cluster        *Cluster         // nil without a cluster
+	storeRefusedAt sync.Map         // a time.Time for each *kv.Writer; see mayStillFailElsewhere
+	sys            *monitor.SysTree // nil if the $SYS tree is turned off
 	waiting        *backpressure.Lines
 	hintedShare    atomic.Bool // see hintAtShare
-	reviews        checks.Reviews[*Conn]
-	ackFlusher     ackFlusher
-	filters        sorted.Counts // of the subscriptions in index
-	tracer         trace.Tracer
+	reviews        access.Reviews[*Conn]
+	toFlush        *syncx.Batcher[*Conn] // for flushAcks; each at most once, since it is dirty
+	filters        sorted.Counts         // of the subscriptions in index
+	tracer         monitor.Tracer
 	topicCounts    metrics.TopicCounts
-	events         *events.Queue // nil without observers of retained messages or nodes
+	events         *monitor.EventQueue // nil without observers of retained messages or nodes
 
-	refusalWarnings, lagWarnings *warnings.Counter
+	refusalWarnings, lagWarnings *monitor.Warnings
 	// Strangers can fill handshakeWarnings, so they are apart from those about accepted clients.
-	handshakeWarnings, endWarnings *warnings.Counter
-	connectLines                   admission.ConnectLines
-	connectPauses                  admission.Pauses
+	handshakeWarnings, endWarnings *monitor.Warnings
+	connectLines                   limits.ConnectLines
+	connectPauses                  limits.Pauses
 	depths                         queueDepths
 	// qos0Burst is the sum of Conn.burst.
 	qos0Burst atomic.Int64
@@ -152,7 +141,7 @@ type Broker struct {
 	wasReady    atomic.Bool // Ready has returned nil
 	clientsLeft atomic.Bool // Shutdown has closed all connections
 
-	listeners *listeners.Set
+	listeners *lifecycle.Listeners
 	conns     connSet
 }
 
@@ -163,13 +152,13 @@ func (b *Broker) Groups() *Groups { return &b.groups }
 func (b *Broker) RetainedStore() *retain.Store { return &b.retainedStore }
 
 // BanList returns the bans.
-func (b *Broker) BanList() *admission.BanList { return &b.banList }
+func (b *Broker) BanList() *bans.List { return &b.banList }
 
 // Bans returns what changes the bans.
 func (b *Broker) Bans() *bans.Service { return b.bans }
 
 // ConnectPauses returns what lets new clients wait during a restore.
-func (b *Broker) ConnectPauses() *admission.Pauses { return &b.connectPauses }
+func (b *Broker) ConnectPauses() *limits.Pauses { return &b.connectPauses }
 
 // Tables returns the records of the tables, which package tables changes.
 func (b *Broker) Tables() *table.State { return &b.tables }
@@ -182,14 +171,15 @@ func (b *Broker) StoreWriter(space string) *kv.Writer {
 // Sessions returns the sessions on this node.
 func (b *Broker) Sessions() *Sessions { return &b.sessions }
 
-// ReservedIDs returns the ClientIDs that named subscriptions use on this node.
-func (b *Broker) ReservedIDs() *reserved.IDs { return &b.reservedIDs }
+// ReservedIDs returns the ClientIDs that durable subscriptions use on this
+// node.
+func (b *Broker) ReservedIDs() *SystemIDs { return &b.reservedIDs }
 
 // Cluster returns the cluster of the broker, or nil if it runs alone.
 func (b *Broker) Cluster() *Cluster { return b.cluster }
 
 // Drops returns what reports dropped messages.
-func (b *Broker) Drops() *drops.Reporter { return b.drops }
+func (b *Broker) Drops() *monitor.Drops { return b.drops }
 
 // Counters returns the counters behind Metrics.
 func (b *Broker) Counters() *metrics.Counters { return &b.counters }
@@ -219,7 +209,7 @@ func New(cfg Config) *Broker {
 		origin: rand.Uint64(), began: time.Now(),
 	}
 	b.Stage = b.control.Stage
-	b.listeners = listeners.New(listeners.Config{
+	b.listeners = lifecycle.NewListeners(lifecycle.ListenersConfig{
 		Endpoints: cfg.Endpoints, Foreign: cfg.Listeners, Files: cfg.FileReserve,
 		MaxConns: cfg.ConnectionLimits.Broker.Open, Stage: b.Stage, Log: b.log, Go: b.wg.Go,
 		Serve: b.serve, HandshakeFailed: b.HandshakeFailed,
@@ -230,45 +220,47 @@ func New(cfg Config) *Broker {
 	}
 	b.access.Init(access.Config{
 		Funcs: &b.cfg.Access, Guard: b.guard, Log: b.log, Tables: &b.tables, Bans: &b.banList,
-		Limits: &b.limits, Own: &b.own.Settings, IsOwnGroup: b.isOwnGroup,
-		Reserved: cfg.Hooks.Reserved, ReadOnlySys: cfg.Compatibility.ReadOnlySys,
+		Limits: &b.limits, HasStreams: b.system.HasStreams, IsOwnGroup: b.isOwnGroup,
+		IsProtectedGroup: func(name string) bool { return b.system.Names().HasGroup(name) },
+		Reserved:         cfg.Hooks.Reserved, ReadOnlySys: cfg.Compatibility.ReadOnlySys,
 		KeepSessionsOfDeletedUsers: cfg.Compatibility.KeepSessionsOfDeletedUsers,
+		TenantBridges:              cfg.Compatibility.TenantBridges,
 	})
-	b.reviews = checks.NewReviews[*Conn]()
-	b.ackFlusher.conns = syncx.NewBatcher[*Conn]()
+	b.reviews = access.NewReviews[*Conn]()
+	b.toFlush = syncx.NewBatcher[*Conn]()
 	b.heldBack = pace.NewWheel[*ack.Pending]()
-	b.waiting = backpressure.New(func(run func(context.Context)) {
+	b.waiting = backpressure.NewLines(func(run func(context.Context)) {
 		b.wg.Go(func() { run(b.life) })
 	})
 	b.memory = memory.New(cfg.MemoryLimit)
-	b.backlog = backlog.New((*backlogStore)(b), cfg.BacklogLimit)
+	b.backlog = limits.NewBacklog((*backlogStore)(b), cfg.BacklogLimit)
 	b.space.init(b)
 	b.durability = cfg.Durabilities.ForListener("")
-	b.connLimits = admission.NewConnectionLimiter(&b.cfg.ConnectionLimits)
+	b.connLimits = limits.NewConnectionLimiter(&b.cfg.ConnectionLimits)
 	b.SetRateLimits(cfg.RateLimits)
-	b.sys = sys.NewTree((*sysSource)(b), cfg.SysInterval)
+	b.sys = monitor.NewSysTree((*sysSource)(b), cfg.SysInterval)
 	b.index = topics.NewIndex[target]()
 	b.groups.init()
 	b.waker = syncx.NewSetBatcher[string]()
 	b.retainedStore.Init(&b.totals.Accounts, b.Nano, b.clockReliable)
 	b.sessions.init(b)
-	b.broadcasts.init(listlimit.New(&b.totals.Accounts, b.listLimit()))
+	b.broadcasts.init(limits.NewFanout(&b.totals.Accounts, b.listLimit()))
 	b.initEvents()
 	b.totals.Init()
-	b.totals.debtors = syncx.NewSetBatcher[*quota.Account]()
-	b.own.init()
-	b.tenants = tenancy.New((*tenantSource)(b), &b.totals.Accounts)
+	b.totals.debtors = syncx.NewSetBatcher[*limits.Account]()
+	b.system.init()
+	b.tenants = limits.NewTenants((*tenantSource)(b), &b.totals.Accounts)
 	b.initLimits()
 
-	b.drops = drops.New(drops.Config{
-		Counters: &b.counters, Log: health.NewDrops(b.log, b.givenLimits, b.limitsInForce),
-		Own: &b.own.Settings, Tracer: &b.tracer, HistoryOf: b.sessions.historyOf,
+	b.drops = monitor.NewDrops(monitor.DropsConfig{
+		Counters: &b.counters, Log: monitor.NewDropLog(b.log, b.givenLimits, b.limitsInForce),
+		Own: &b.system.SystemSettings, Tracer: &b.tracer, HistoryOf: b.sessions.historyOf,
 		Writer: (*backlogStore)(b).Writer, Observers: b.hooks.Dropped, Wants: b.hooks.WantsDrop,
 		Guard: b.guard,
 	})
-	b.lagWarnings, b.refusalWarnings = warnings.New(), warnings.New()
-	b.handshakeWarnings, b.endWarnings = warnings.New(), warnings.New()
-	b.keeper = keeper.New(keeper.Config{
+	b.lagWarnings, b.refusalWarnings = monitor.NewWarnings(), monitor.NewWarnings()
+	b.handshakeWarnings, b.endWarnings = monitor.NewWarnings(), monitor.NewWarnings()
+	b.keeper = persist.NewManager(persist.Config{
 		Storage: cfg.Storage, Log: b.log, Go: b.wg.Go, LeaseLost: b.stopSoon,
 		Tables: &b.tables, Retained: &b.retainedStore, Bans: &b.banList,
 		Sessions: b.sessions.contents, Wills: b.willContents,
@@ -281,7 +273,7 @@ func New(cfg Config) *Broker {
 		b.localWriter.SetDelay(cmp.Or(cfg.WriteDelay, kv.DefaultWriteDelay))
 		b.localWriter.CommitTime = &b.counters.CommitTime
 		b.journal = b.newLocalJournal(b.localWriter)
-		b.bodies = spool.NewBodies(b.localWriter.Write)
+		b.bodies = sessionkv.NewBodies(b.localWriter.Write)
 		if cfg.Paged {
 			b.UsePaging(localPages{cfg.Storage, b.localWriter})
 		}
@@ -289,7 +281,7 @@ func New(cfg Config) *Broker {
 	b.bans = bans.New(bans.Config{
 		List: &b.banList, Flapping: cfg.Flapping, Stage: b.Stage, Log: b.log, Writer: b.localWriter,
 		Flush:      func(ctx context.Context) error { return b.journal.flush(ctx, b.durability) },
-		IsReserved: isReserved, Disconnect: b.disconnectBanned,
+		Disconnect: b.disconnectBanned,
 	})
 	b.values = b.WithPublic(context.Background())
 	return b
@@ -309,12 +301,12 @@ func (b *Broker) NodeName() string {
 // Done returns a channel that is closed when the broker has drained. It is valid after Start.
 func (b *Broker) Done() <-chan struct{} { return b.life.Done() }
 
-// WithPublic returns a context for code of the program, which finds its broker there.
+// WithPublic returns a context for code of the application, which finds its broker there.
 func (b *Broker) WithPublic(ctx context.Context) context.Context {
-	return recheck.WithHub(context.WithValue(ctx, ContextKey{}, b.cfg.Public), b.access.Sources())
+	return access.WithHub(context.WithValue(ctx, ContextKey{}, b.cfg.Public), b.access.Sources())
 }
 
-// Start restores the stored state, binds the listeners and begins to serve clients. If it fails, it
+// Start restores the stored state, binds the listeners and starts to serve clients. If it fails, it
 // undoes what it has done.
 func (b *Broker) Start(ctx context.Context) error {
 	prepare := func() { b.life, b.kill = context.WithCancel(b.values) }
@@ -343,7 +335,7 @@ func (b *Broker) start(ctx context.Context) error {
 	if err := b.openStorage(ctx); err != nil {
 		return err
 	}
-	b.wg.Go(func() { b.ackFlusher.run(b.life) })
+	b.wg.Go(b.flushAcks)
 	b.wg.Go(b.wakeGroups)
 	b.wg.Go(b.checkOwnGroups)
 	b.wg.Go(b.watchStickyMembers)
@@ -368,8 +360,8 @@ func (b *Broker) start(ctx context.Context) error {
 	if b.pager != nil {
 		b.wg.Go(b.removeExpired)
 	}
-	b.wg.Go(func() { b.lagWarnings.Run(b.life, warnings.LogLag(b.log)) })
-	b.wg.Go(func() { b.refusalWarnings.Run(b.life, warnings.LogRefusal(b.log)) })
+	b.wg.Go(func() { b.lagWarnings.Run(b.life, monitor.LogLag(b.log)) })
+	b.wg.Go(func() { b.refusalWarnings.Run(b.life, monitor.LogRefusal(b.log)) })
 	b.wg.Go(func() { b.handshakeWarnings.Run(b.life, b.logFailures) })
 	b.wg.Go(func() { b.endWarnings.Run(b.life, b.logFailures) })
 	b.wg.Go(func() { b.heldBack.Run(b.life, func(a *ack.Pending) { a.Finish(packets.Success) }) })
@@ -396,9 +388,6 @@ func (b *Broker) start(ctx context.Context) error {
 	b.wg.Go(b.publishRestored)
 	return nil
 }
-
-// serving reports whether this node may accept and acknowledge messages.
-func (b *Broker) serving() bool { return b.cluster == nil || b.cluster.Serving() }
 
 // kickAll closes all connections. If there are other nodes, it distributes the clients among
 // them.

@@ -10,46 +10,38 @@ import (
 	"github.com/shoalmq/shoal/internal/base/outbox"
 	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/broker/limits"
-	"github.com/shoalmq/shoal/internal/broker/ownqueue"
+	"github.com/shoalmq/shoal/internal/state/naming"
 	core "github.com/shoalmq/shoal/internal/state/session"
-	"github.com/shoalmq/shoal/internal/transport/pipe"
 	"github.com/shoalmq/shoal/internal/transport/wire"
 	"github.com/shoalmq/shoal/packets"
 )
 
-// Subscriptions of the program with a Name have sessions that are stored, replicated, moved, failed
-// over and limited like those of clients. Only the connection differs: it is inside the process, is
-// not authenticated, and passes messages without encoding them. ClientIDs and topics that begin
-// with ReservedPrefix are reserved for the broker. Clients can neither connect with such a
-// ClientID, nor publish or subscribe to such a topic.
+// Subscriptions of the application with a Name have sessions that are stored, replicated, moved,
+// failed over and limited like those of clients. Only the connection differs: it is inside the
+// process, is not authenticated, and passes messages without encoding them. ClientIDs and topics
+// that start with ReservedPrefix are reserved for the broker. Clients can neither connect with such
+// a ClientID, nor publish or subscribe to such a topic.
 
-// ReservedPrefix begins the ClientIDs and topics that are reserved for the broker. Clients can
+// ReservedPrefix starts the ClientIDs and topics that are reserved for the broker. Clients can
 // neither connect with such a ClientID, nor publish or subscribe to such a topic.
-const ReservedPrefix = ownqueue.Prefix
-
-// isReserved reports whether a ClientID or a topic is reserved for the broker. Those of tenants
-// are ordinary ones, although they have the prefix.
-func isReserved(name string) bool { return ownqueue.IsReserved(name) }
-
-// IsOwnSession reports whether a ClientID is that of one of the broker's own sessions.
-func IsOwnSession(clientID string) bool { return isReserved(clientID) }
+const ReservedPrefix = naming.SystemPrefix
 
 var errReservedClientID = &errs.Error{
 	ReasonCode: packets.ClientIdentifierNotValid,
-	Reason:     "Client Identifiers that begin with " + ReservedPrefix + " belong to the server",
+	Reason:     "Client Identifiers that start with " + ReservedPrefix + " belong to the server",
 }
 
-// ServeLocal starts a connection of the program and returns both of its ends. The client is not
+// ServeLocal starts a connection of the application and returns both of its ends. The client is not
 // authenticated.
 func (b *Broker) ServeLocal(local LocalClient) (client net.Conn, c *Conn) {
-	client, server := pipe.New(InProcess)
+	client, server := wire.Pipe(InProcess)
 	c = NewConn(b, server, InProcess)
 	c.local = local
 	b.serveConn(c, false)
 	return localEnd{client}, c
 }
 
-// localEnd is the program's end of a connection of ServeLocal.
+// localEnd is the application's end of a connection of ServeLocal.
 type localEnd struct{ net.Conn }
 
 // Write returns ErrClosed if the broker has closed its end, as a drained node does at once.
@@ -61,7 +53,7 @@ func (e localEnd) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// connectLocal handles a CONNECT of the program.
+// connectLocal handles a CONNECT of the application.
 func (c *Conn) connectLocal(ctx context.Context, p *packets.Connect) error {
 	c.setPrincipal(&access.Principal{Name: p.ClientID, Limits: c.local.Limits()})
 	if c.principal.Limits != nil {
@@ -79,7 +71,7 @@ func (c *Conn) connectLocal(ctx context.Context, p *packets.Connect) error {
 	return c.b.attach(ctx, c, p, settings, false, c.creator())
 }
 
-// LocalClient is a client inside the program. It gets its messages without their being encoded,
+// LocalClient is a client inside the application. It gets its messages without their being encoded,
 // and all other packets over a connection in memory.
 type LocalClient interface {
 	core.Taker
@@ -99,8 +91,8 @@ func (b *Broker) NewReader(client net.Conn) *wire.Reader {
 // has no effect if the session has another connection by now, or none.
 func (c *Conn) Acknowledge(qos packets.QoS, id uint16, code packets.ReasonCode) {
 	s := c.s
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.lock()
+	defer s.unlock()
 	if s.conn != c || !s.phase.Lives() {
 		return
 	}
@@ -113,13 +105,16 @@ func (c *Conn) Acknowledge(qos packets.QoS, id uint16, code packets.ReasonCode) 
 		released.Reset()
 		s.queue.PubComp(id)
 	}
-	s.sendQueued(c.b.Nano())
+	s.mark(dueSend)
 }
+
+// SendMore tells the session that a LocalClient has space for a message again.
+func (c *Conn) SendMore() { c.Acknowledge(0, 0, packets.Success) }
 
 // Filters returns the sorted filters of the session's subscriptions. It is valid after the CONNACK.
 func (c *Conn) Filters() []string {
-	c.s.mu.Lock()
-	defer c.s.mu.Unlock()
+	c.s.lock()
+	defer c.s.unlock()
 	filters := make([]string, 0, c.s.subs.Len())
 	for sub := range c.s.subs.All() {
 		filters = append(filters, sub.filter)
@@ -133,12 +128,7 @@ func (c *Conn) Abort() { c.kick(closeReason{code: packets.AdministrativeAction, 
 // IsConnected reports whether a client is connected to this node.
 func (b *Broker) IsConnected(clientID string) bool {
 	s := b.sessions.liveSession(clientID)
-	if s == nil {
-		return false
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.conn != nil
+	return s != nil && s.currentConn() != nil
 }
 
 // HasSubscribers reports whether a subscription on this node matches a TopicName.

@@ -6,14 +6,13 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/broker/admission"
-	"github.com/shoalmq/shoal/internal/broker/events"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/membership"
-	"github.com/shoalmq/shoal/internal/broker/mirror"
+	"github.com/shoalmq/shoal/internal/broker/monitor"
+	"github.com/shoalmq/shoal/internal/broker/persist"
 	"github.com/shoalmq/shoal/internal/broker/routes"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/state/fsm"
-	"github.com/shoalmq/shoal/internal/state/sequence"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
 	"github.com/shoalmq/shoal/packets"
@@ -31,23 +30,20 @@ type Cluster struct {
 
 	routes *routes.Announcer
 	rounds *routes.Rounds
-	mirror *mirror.Writer
+	mirror *persist.Mirror
 	// sharedWriter writes to the store that all nodes share; nil if there is none.
 	sharedWriter *kv.SharedWriter
 
 	// lastNumber is the greatest number of an entry in a session that has ended; see
-	// Session.BeginNumbers.
+	// Place.BeginNumbers.
 	lastNumber      atomic.Uint64
-	failedSequences sequence.Failed
+	failedSequences core.FailedSequences
 	handledBatches  dedup.HandledBatches
-	seen            events.Members
+	seen            monitor.MemberEvents
 	acked           dedup.Recent[GroupMessage] // see recordAcked
 	// pendingWills counts wills that are being published, or of which the cluster does not know yet
 	// that they were.
 	pendingWills syncx.PendingCount
-	// redeliveries counts messages of shared groups that are being redelivered or relayed, and
-	// sessions that wait to redeliver them.
-	redeliveries syncx.PendingCount
 }
 
 // Routes returns the announcer of this node's filters.
@@ -57,13 +53,13 @@ func (cl *Cluster) Routes() *routes.Announcer { return cl.routes }
 func (cl *Cluster) Rounds() *routes.Rounds { return cl.rounds }
 
 // Mirror returns the writer of retained messages, wills and bans to a shared store.
-func (cl *Cluster) Mirror() *mirror.Writer { return cl.mirror }
+func (cl *Cluster) Mirror() *persist.Mirror { return cl.mirror }
 
 // SharedWriter returns the writer to the store that all nodes share, or nil.
 func (cl *Cluster) SharedWriter() *kv.SharedWriter { return cl.sharedWriter }
 
 // FailedSequences returns the publish sequences in which a message was refused.
-func (cl *Cluster) FailedSequences() *sequence.Failed { return &cl.failedSequences }
+func (cl *Cluster) FailedSequences() *core.FailedSequences { return &cl.failedSequences }
 
 // HandledBatches returns the last batch from each node that was completely handled.
 func (cl *Cluster) HandledBatches() *dedup.HandledBatches { return &cl.handledBatches }
@@ -72,7 +68,7 @@ func (cl *Cluster) HandledBatches() *dedup.HandledBatches { return &cl.handledBa
 func (cl *Cluster) PendingWills() *syncx.PendingCount { return &cl.pendingWills }
 
 // Redeliveries counts messages of shared groups that are on their way to another member.
-func (cl *Cluster) Redeliveries() *syncx.PendingCount { return &cl.redeliveries }
+func (cl *Cluster) Redeliveries() *syncx.PendingCount { return &cl.b.redeliveries }
 
 // Node is what the engine needs from other nodes. Package node implements it, and
 // documents the methods.
@@ -151,7 +147,7 @@ func (b *Broker) JoinCluster(m *membership.Member, node Node, restores routes.Fa
 	cl.routes = routes.NewAnnouncer(m, cl.rounds, restores,
 		func(name string) fsm.Members { return b.groups.Get(name).announced() },
 		b.sessions.absent.HasFilter)
-	cl.mirror = mirror.NewWriter(m, shared, &b.retainedStore, &b.banList, &b.tables, b.Nano)
+	cl.mirror = persist.NewMirror(m, shared, &b.retainedStore, &b.banList, &b.tables, b.Nano)
 	b.cluster = cl
 	b.localWriter = nil
 	b.keeper.JoinCluster()
@@ -159,8 +155,8 @@ func (b *Broker) JoinCluster(m *membership.Member, node Node, restores routes.Fa
 	b.bans.JoinCluster(m, cl.mirror, shared != nil)
 	b.tenants.JoinCluster(m)
 	b.userLimits.Peers = m
-	m.Handle(admission.UserCountRequest, b.userLimits.ServeCount)
-	m.Handle(admission.UserClientsRequest, b.userLimits.ServeClients)
+	m.Handle(limits.UserCountRequest, b.userLimits.ServeCount)
+	m.Handle(limits.UserClientsRequest, b.userLimits.ServeClients)
 	cl.pageSharedStore()
 	return cl
 }
@@ -168,8 +164,7 @@ func (b *Broker) JoinCluster(m *membership.Member, node Node, restores routes.Fa
 // UseStore sets where a node of a cluster stores its persistent sessions.
 func (b *Broker) UseStore(store Store) { b.journal = &journal{store} }
 
-// FlushStore returns when a majority of the nodes, and a shared store, have all changes of
-// sessions so far.
+// FlushStore returns when the store, and a majority of the nodes, have all changes so far.
 func (b *Broker) FlushStore(ctx context.Context) error {
 	return b.journal.flush(ctx, ack.DurabilityQuorum)
 }
@@ -217,14 +212,14 @@ func (b *Broker) whenReplicated(clientID string, fn func()) {
 
 func (b *Broker) whenReplicatedUnless(clientID string, evicted func() bool, fn func()) {
 	cl := b.cluster
-	cl.redeliveries.Add()
+	b.redeliveries.Add()
 	b.journalOf(clientID).later(func(code packets.ReasonCode) {
 		if evicted() || cl.Context().Err() != nil {
-			cl.redeliveries.Done()
+			b.redeliveries.Done()
 			return
 		}
 		cl.Spawn(func() {
-			defer cl.redeliveries.Done()
+			defer b.redeliveries.Done()
 			if code.IsError() { // the store fails, or another node has one of the sessions
 				cl.Sleep(kv.RetryInterval)
 				b.whenReplicatedUnless(clientID, evicted, fn)
@@ -245,3 +240,37 @@ func (b *Broker) watchEviction() func() bool {
 	index := cl.AppliedIndex()
 	return func() bool { return cl.WasEvictedSince(index) }
 }
+
+// The methods below work with a nil Cluster, so that their callers need not ask for one.
+
+// countRoute counts n more subscriptions for a filter, and refreshRoute announces a group again.
+func (cl *Cluster) countRoute(filter string, n int) {
+	if cl != nil {
+		cl.routes.Count(filter, n)
+	}
+}
+
+func (cl *Cluster) refreshRoute(group string) {
+	if cl != nil {
+		cl.routes.Refresh(group)
+	}
+}
+
+// awaitUnsubscribed waits until the other nodes know that subscriptions have ended. They no longer
+// exist on this node, so an error in telling the others is not worth a refusal.
+func (cl *Cluster) awaitUnsubscribed(ctx context.Context, gone ...*Subscription) {
+	if cl != nil && len(gone) > 0 {
+		_ = cl.AwaitRoutes(ctx, gone)
+	}
+}
+
+// shareWatermarks lets equal watermarks share their memory. marks may be nil.
+func (cl *Cluster) shareWatermarks(marks *dedup.Watermarks) *dedup.Watermarks {
+	if cl == nil || marks == nil {
+		return marks
+	}
+	return cl.handledBatches.Share(marks)
+}
+
+// allHaveLevel reports whether all nodes have a format level.
+func (cl *Cluster) allHaveLevel(level int) bool { return cl == nil || cl.HasLevel(level) }

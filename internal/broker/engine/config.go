@@ -12,9 +12,9 @@ import (
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/clock"
 	"github.com/shoalmq/shoal/internal/broker/access"
-	"github.com/shoalmq/shoal/internal/broker/admission"
+	"github.com/shoalmq/shoal/internal/broker/bans"
+	"github.com/shoalmq/shoal/internal/broker/lifecycle"
 	"github.com/shoalmq/shoal/internal/broker/limits"
-	"github.com/shoalmq/shoal/internal/broker/listeners"
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/broker/sharing"
 	"github.com/shoalmq/shoal/internal/store/kv"
@@ -24,10 +24,10 @@ import (
 // Config is the configuration of a Broker. Package shoal makes it from its options, which it has
 // checked, and documents the settings. The zero value of a field means the default.
 type Config struct {
-	Endpoints []listeners.Endpoint
+	Endpoints []lifecycle.Endpoint
 	Listeners []net.Listener // those that the program has made
 	Storage   kv.Storage     // nil if there is none
-	Paged     bool           // backlogs are kept only in Storage; see session_paging.go
+	Paged     bool           // backlogs are kept only in Storage; see queue_paging.go
 	Sleep     Sleep
 	// PageLen is the argument of shoal.WithBacklogWindow.
 	PageLen      int
@@ -42,7 +42,7 @@ type Config struct {
 	Hooks               Hooks
 	Bridges             Bridges // may be nil
 	ResponseInformation func(ClientInfo) string
-	// AwaitSubscriptions holds a message of the program or of a bridge until the program's
+	// AwaitSubscriptions holds a message of the application or of a bridge until the application's
 	// consumers have subscribed. It may be nil.
 	AwaitSubscriptions func(ctx context.Context, publisher, topic string) error
 	Public             any // the *shoal.Broker; see ContextKey
@@ -70,16 +70,17 @@ type Config struct {
 	WriteDelay      time.Duration
 
 	Limits           limits.Limits
-	ConnectionLimits admission.ConnectionLimits
-	RateLimits       admission.RateLimits
-	Flapping         *admission.Flapping
+	ConnectionLimits limits.ConnectionLimits
+	RateLimits       limits.RateLimits
+	Flapping         *bans.Flapping
 	Totals           limits.Total
 	MemoryLimit      int64
 	DeadLetterBytes  int64 // the limit for each bridge, for the status
-	FileReserve      admission.FileReserve
+	FileReserve      limits.FileReserve
 }
 
-// ContextKey is the key of Config.Public in the contexts that the program gets.
+// ContextKey is the key of Config.Public in the contexts that the application
+// gets.
 type ContextKey struct{}
 
 // Bridges are the bridges of a broker. They start before it accepts clients, and are the first to
@@ -92,14 +93,16 @@ type Bridges interface {
 	Stop(ctx context.Context)
 }
 
-// Compatibility has deviations from the specification that a program can choose, because clients
-// of other brokers rely on them. The options of package shoal that set them say what they do.
+// Compatibility has deviations from the specification that an application can choose, because
+// clients of other brokers rely on them. The options of package shoal that set them say what they
+// do.
 type Compatibility struct {
 	UpgradeQoS       bool
 	QueueQoS0        bool
 	NoWillOnTakeover bool
 	RetainedRights   bool
 	IDPrefix         *string // nil: the default
+	TenantBridges    []string
 
 	RefusalCodes               bool
 	StrictReceiveMaximum       bool

@@ -19,12 +19,8 @@ import (
 	"github.com/shoalmq/shoal/internal/base/outbox"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/access"
-	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/broker/limits"
-	"github.com/shoalmq/shoal/internal/broker/qos0"
-	"github.com/shoalmq/shoal/internal/broker/rights"
-	"github.com/shoalmq/shoal/internal/broker/tenancy"
-	"github.com/shoalmq/shoal/internal/broker/view"
+	"github.com/shoalmq/shoal/internal/broker/monitor"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/transport/wire"
@@ -47,10 +43,10 @@ type Conn struct {
 	nc       net.Conn
 	listener *string
 	started  time.Time
-	remote   net.Addr          // nil until begin; written with connSet.mu held
-	ticket   *admission.Ticket // nil for connections of the program, which are not limited
-	// local is the program's subscription, if the program is the client, and otherwise nil; see
-	// client_local.go.
+	remote   net.Addr                 // nil until begin; written with connSet.mu held
+	ticket   *limits.ConnectionTicket // nil for connections of the program, which are not limited
+	// local is the application's subscription, if the application is the client, and otherwise nil;
+	// see client_local.go.
 	local LocalClient
 
 	// Set by the CONNECT, and not changed afterwards.
@@ -80,13 +76,13 @@ type Conn struct {
 	since               uint64                     // logical time of the CONNECT; see nextSince
 	subscribing         lazyList[pendingSubscribe] // see finishSubscribes
 	sequence            publishSequence
-	rates               *admission.RateLimiters // from which extras.rate was set
-	extras              *connExtras             // nil until ensureExtras is called
+	rates               *limits.RateLimiters // from which extras.rate was set
+	extras              *connExtras          // nil until ensureExtras is called
 
 	who     atomic.Pointer[identity] // principal and clientID for other goroutines
 	check   deliveryCheck
 	timing  timing
-	traffic view.Traffic
+	traffic monitor.Traffic
 
 	closing atomic.Pointer[closeReason] // set by kick
 	waiters atomic.Pointer[waiters]     // nil until somebody waits
@@ -96,7 +92,7 @@ type Conn struct {
 	// the connection ends when another message arrives; or see waitUntilAcked.
 	fenced atomic.Uint32
 	// sendDue: the session may have more messages for the outbox, and the connection is dirty, so
-	// that Flush calls sendQueued. It is set with s.mu held.
+	// that Flush calls sendNow. It is set with s.mu held.
 	sendDue atomic.Bool
 
 	// mu is never held during I/O. It is taken after the session's lock, never before it.
@@ -106,13 +102,13 @@ type Conn struct {
 	acks    ackQueue                 // acknowledgements that are not sent yet, oldest first
 	pubRels lazyList[*PendingPubRel] // PUBRELs that are not sent yet
 	writes  recentWrite
-	qos0    qos0.Queue // changes with the session's lock held too
-	burst   int        // bytes by which the outbox may exceed QoS0Bytes; see hasRoomForQoS0
-	link    qos0.Link
+	qos0    core.QoS0Queue // changes with the session's lock held too
+	burst   int            // bytes by which the outbox may exceed QoS0Bytes; see hasRoomForQoS0
+	link    core.QoS0Link
 	broken  bool // nothing can be written any more
 	writing bool // a goroutine is writing, and also writes what is appended meanwhile
 	dirty   bool // a goroutine is going to call Flush
-	// the session has more messages than fit into the outbox; call sendQueued when it is empty
+	// the session has more messages than fit into the outbox; call sendNow when it is empty
 	stalled bool
 	// hasStopped is set when the connection no longer uses the session.
 	hasStopped bool
@@ -126,15 +122,16 @@ type Conn struct {
 
 // connExtras are the fields of a connection's reader that most connections never set.
 type connExtras struct {
-	topics       *core.Topics          // see ConnectSettings
-	tenant       string                // see creator
-	admission    *tenancy.Admission    // nil unless the client's tenant may have limits
-	counted      *admission.UserClient // nil unless its user has a limit of connections
-	aliases      map[uint16]string     // Topic Aliases that the client has set
-	authCache    rights.PublishCache
+	topics       *core.Topics            // see ConnectSettings
+	bridgeMark   string                  // see core.BridgeMark
+	tenant       string                  // see creator
+	admission    *limits.TenantAdmission // nil unless the client's tenant may have limits
+	counted      *limits.UserClient      // nil unless its user has a limit of connections
+	aliases      map[uint16]string       // Topic Aliases that the client has set
+	authCache    access.PublishCache
 	enhanced     *enhanced               // nil if the CONNECT had no Authentication Method
-	rate         []*admission.Limiter    // for the client's messages
-	ownRate      *admission.RateLimit    // nil if the Authenticator has set none
+	rate         []*limits.RateLimiter   // for the client's messages
+	ownRate      *limits.RateLimit       // nil if the Authenticator has set none
 	acknowledged *core.Entry             // see observeAcknowledged
 	readBuffer   int                     // its part of Conn.buffered
 	drainedBytes int                     // bytes read since it is being closed; see drainInput
@@ -239,7 +236,7 @@ func (c *Conn) finish(end *connEnd) {
 	case !c.established:
 	case end.err == nil || errors.Is(end.err, io.EOF):
 		c.finishAcks(time.Second) // a client that has closed only its own side still reads
-	case end.notify && c.b.serving():
+	case end.notify && c.b.Serving():
 		c.withholdRefusals()
 		c.finishAcks(lastAcksTimeout)
 	}
@@ -444,6 +441,9 @@ func (c *Conn) protocolEnd(err error) *connEnd {
 	}
 }
 
+// takenOver ends a connection that no longer has its session.
+func takenOver() *connEnd { return &connEnd{code: packets.SessionTakenOver, err: errConnClosed} }
+
 // sendDisconnect sends a DISCONNECT with the reason, if the client should get one, and closes the
 // connection.
 func (c *Conn) sendDisconnect(end *connEnd) {
@@ -494,12 +494,6 @@ func (c *Conn) observeConnected(present, cleanStart bool) {
 	}
 }
 
-func (c *Conn) observeDisconnect(end *connEnd) {
-	for _, observe := range c.b.hooks.Disconnected {
-		c.b.guard.Call(func() { observe(c.info(), end.code, end.err, time.Since(c.started)) })
-	}
-}
-
 func (c *Conn) info() ClientInfo {
 	return ClientInfo{
 		ClientID: c.clientID, Principal: c.principal, Version: c.version, RemoteAddr: c.remote,
@@ -508,3 +502,6 @@ func (c *Conn) info() ClientInfo {
 }
 
 func (c *Conn) logger() *slog.Logger { return c.b.log.With("client_id", c.clientID) }
+
+// isUplink reports whether the client is the MQTT bridge of a Shoal. Only the reader calls it.
+func (c *Conn) isUplink() bool { return c.extras != nil && c.extras.bridgeMark != "" }

@@ -56,7 +56,7 @@ func (r *Routed) AllowRun(oneNode bool) {
 }
 
 // joinRun queues the acknowledgement of the routed message together with those of the run. If the
-// message is in another batch, it begins a new run.
+// message is in another batch, it starts a new run.
 func (c *Conn) joinRun(batch *Batch, id uint16) {
 	run := &batch.run
 	if run.wait != batch.routed.wait {
@@ -73,24 +73,12 @@ func (c *Conn) joinRun(batch *Batch, id uint16) {
 func (c *Conn) queueReadyAcks(batch *Batch) {
 	s := c.s
 	run := &batch.run
-	s.mu.Lock()
+	s.lock()
 	if s.serves(c) {
 		s.queue.BeginMore(run.begun)
-		c.mu.Lock()
-		for i := range run.ready {
-			if len(c.acks.waiting()) == 0 {
-				c.appendAck(&run.ready[i])
-			} else {
-				c.acks.push(run.ready[i])
-			}
-		}
-		c.releaseAcks()
-		if c.markDirty() {
-			batch.dirty = append(batch.dirty, c)
-		}
-		c.mu.Unlock()
+		c.queueAcks(batch, run.ready)
 	}
-	s.mu.Unlock()
+	s.unlock()
 	run.ready = run.ready[:0]
 	run.room -= run.begun
 	run.begun = 0
@@ -123,8 +111,8 @@ func (c *Conn) queueRunAcks(run *ackRun, began int64) {
 	a := publishAckOf(run.wait)
 	slot := AckSlot{Type: packets.TypePubAck, Pending: &a.pending, began: began}
 	a.s, a.slot = s, slot
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.lock()
+	defer s.unlock()
 	if s.conn != c {
 		return
 	}

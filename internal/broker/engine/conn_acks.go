@@ -1,11 +1,14 @@
 package engine
 
 import (
+	"cmp"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -38,6 +41,23 @@ func (c *Conn) queueAck(slot AckSlot) {
 	defer c.mu.Unlock()
 	c.acks.push(slot)
 	c.releaseAcks()
+}
+
+// queueAcks queues acknowledgements that the batch flushes. The caller holds s.mu.
+func (c *Conn) queueAcks(batch *Batch, slots []AckSlot) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for i := range slots {
+		if slots[i].Pending == nil && len(c.acks.waiting()) == 0 {
+			c.appendAck(&slots[i])
+		} else {
+			c.acks.push(slots[i])
+		}
+	}
+	c.releaseAcks()
+	if c.markDirty() {
+		batch.dirty = append(batch.dirty, c)
+	}
 }
 
 // releaseAcks moves acknowledgements from the queue to the outbox, up to the first one that is
@@ -137,19 +157,18 @@ func (c *Conn) appendRefusal(slot *AckSlot) {
 func (c *Conn) ackPublish(batch *Batch, slot AckSlot, a *ack.Pending) {
 	s := c.s
 	if a == nil {
-		s.mu.Lock()
+		s.lock()
 		if s.serves(c) {
-			c.queueAck(slot)
-			batch.markDirty(c)
+			c.queueAcks(batch, []AckSlot{slot})
 		}
-		s.mu.Unlock()
+		s.unlock()
 		return
 	}
 	answer := publishAckOf(a)
 	p := &answer.pending
 	slot.Pending = p
 	answer.s, answer.slot = s, slot
-	s.mu.Lock()
+	s.lock()
 	switch {
 	case batch.routed.reserves:
 		s.queue.ReserveID(slot.ID, p)
@@ -165,7 +184,7 @@ func (c *Conn) ackPublish(batch *Batch, slot AckSlot, a *ack.Pending) {
 			c.refused(&slot, code)
 		}
 	}
-	s.mu.Unlock()
+	s.unlock()
 	a.Finish(packets.Success)
 }
 
@@ -185,13 +204,13 @@ func (s *Session) resolveAll(list []*ack.Pending) {
 }
 
 // resolving calls record with s.mu held, and then sends the acknowledgements that are ready.
-func (s *Session) resolving(record func()) { s.resolvingWith(record, s.b.ackFlusher.add) }
+func (s *Session) resolving(record func()) { s.resolvingWith(record, s.b.toFlush.Add) }
 
 // resolvingWith is resolving with another way to flush the connection.
 func (s *Session) resolvingWith(record func(), flush func(*Conn)) {
-	s.mu.Lock()
+	s.lock()
 	if !s.isValid() { // the client sends the message again to the session's next owner node
-		s.mu.Unlock()
+		s.unlock()
 		return
 	}
 	record()
@@ -203,7 +222,7 @@ func (s *Session) resolvingWith(record func(), flush func(*Conn)) {
 		first = c.markDirty()
 		c.mu.Unlock()
 	}
-	s.mu.Unlock()
+	s.unlock()
 	if first {
 		flush(c)
 	}
@@ -277,13 +296,12 @@ func (c *Conn) awaitAcks() {
 	for {
 		c.mu.Lock()
 		waiting := max(len(c.acks.waiting()), len(c.pubRels.all()))
-		if waiting <= int(c.limits.ReceiveMaximum) || c.broken {
-			c.mu.Unlock()
-			return
-		}
+		broken := c.broken
 		c.mu.Unlock()
-		if c.closing.Load() != nil || (waiting <= overfullAckFactor*int(c.limits.ReceiveMaximum) &&
-			c.isOverfull()) {
+
+		most := int(c.limits.ReceiveMaximum)
+		if waiting <= most || broken || c.closing.Load() != nil ||
+			waiting <= overfullAckFactor*most && c.isOverfull() {
 			return
 		}
 		<-c.woken() // kick wakes it as well
@@ -382,7 +400,7 @@ func FinishAllAcks(list []*ack.Pending, code packets.ReasonCode) {
 }
 
 // FinishAckNow is a.Finish for a caller that holds no lock and has nothing else to do. It writes
-// the acknowledgement itself, which is cheaper than waking the ackFlusher for it.
+// the acknowledgement itself, which is cheaper than waking flushAcks for it.
 func FinishAckNow(a *ack.Pending, code packets.ReasonCode) {
 	if !a.Decrement(code) {
 		return
@@ -445,4 +463,63 @@ func (q *ackQueue) remove(n int) {
 		q.slots = q.slots[:n]
 		q.gone = 0
 	}
+}
+
+const (
+	// ackCheckInterval is the time between two looks at the oldest acknowledgement of each
+	// connection. Looking costs the messages nothing, unlike a timer for each of them.
+	ackCheckInterval = 2 * time.Second
+	// slowAckChecks is after how many further looks it is logged, which is 10 to 12 s.
+	slowAckChecks = 5
+)
+
+// watchAcks logs what a PUBLISH waits for if it gets no answer for long. It writes at most one line
+// for each look.
+func (b *Broker) watchAcks() {
+	var checks map[*ackResult]int
+	for syncx.Sleep(b.life, ackCheckInterval) {
+		now := make(map[*ackResult]int)
+		var slow []*Conn
+		for _, c := range b.conns.all() {
+			if p := c.oldestPendingAck(); p != nil {
+				now[p] = checks[p] + 1
+				if now[p] == slowAckChecks+1 {
+					slow = append(slow, c)
+				}
+			}
+		}
+		checks = now
+		if len(now) == 0 {
+			continue
+		}
+		waits := b.waits()
+		if len(slow) > 0 {
+			b.log.Warn("a PUBLISH has got no answer for over 10 s", "client_id", slow[0].clientID,
+				"clients", len(slow), "waits_for", waits)
+		}
+	}
+}
+
+// oldestPendingAck returns the result that the next acknowledgement waits for, or nil.
+func (c *Conn) oldestPendingAck() *ackResult {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if waiting := c.acks.waiting(); len(waiting) > 0 {
+		return waiting[0].Pending
+	}
+	return nil
+}
+
+// waits describes what delays acknowledgements on this node.
+func (b *Broker) waits() string {
+	var list []string
+	rest := "the store"
+	if b.cluster != nil {
+		list = b.cluster.node.Waits()
+		rest = "the replicated log, the store, or a session that moves"
+	}
+	if b.heldBack.Held() > 0 {
+		list = append(list, "subscribers whose queues are full (Limits.WhenFull, limits.when-full)")
+	}
+	return cmp.Or(strings.Join(list, "; "), rest)
 }

@@ -6,6 +6,8 @@ import (
 	"os"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/transport/poll"
 	"github.com/shoalmq/shoal/internal/transport/wire"
 	"github.com/shoalmq/shoal/packets"
@@ -174,4 +176,36 @@ func (c *Conn) readRemaining(why *closeReason) *connEnd {
 		}
 	}
 	return c.endFor(c.closing.Load())
+}
+
+// noteEnd is called before the connection leaves its session. It returns the function that tells
+// the observers.
+func (c *Conn) noteEnd(end *connEnd) (tell func()) {
+	if !c.established || c.local != nil || len(c.b.hooks.Disconnected) == 0 {
+		return func() {}
+	}
+	return c.b.endings.Add(c.clientID, func() {
+		for _, observe := range c.b.hooks.Disconnected {
+			c.b.guard.Call(func() { observe(c.info(), end.code, end.err, time.Since(c.started)) })
+		}
+	})
+}
+
+// number returns a number that is greater than that of the client's earlier connections. In a
+// cluster it counts the commands that the node had applied, which include the connection's claim.
+func (c *Conn) number() uint64 {
+	if c.b.cluster != nil {
+		return c.since / dedup.TimeAfter(1)
+	}
+	return c.since
+}
+
+// nextSince returns Conn.since for a connection that gets its session. A single broker takes the
+// time in microseconds, so that it rises over a restart too.
+func (b *Broker) nextSince() uint64 {
+	if b.cluster != nil {
+		return b.cluster.Clock().Next()
+	}
+	syncx.StoreMax(&b.lastSince, uint64(max(0, time.Now().UnixMicro())))
+	return b.lastSince.Add(1)
 }

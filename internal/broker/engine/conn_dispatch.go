@@ -73,13 +73,13 @@ func (c *Conn) handle(batch *Batch, h packets.FixedHeader, body []byte) *connEnd
 // handlePing answers a PINGREQ [MQTT-3.12.4-1]. If this node has no lease, it closes the
 // connection instead, because the client should connect to another node.
 func (c *Conn) handlePing(batch *Batch) *connEnd {
-	if !c.b.serving() && !c.awaitServing(batch) {
+	if !c.b.Serving() && !c.awaitServing(batch) {
 		return c.endFor(new(c.b.cluster.redirectReason("this node has no contact with the majority of its cluster")))
 	}
-	c.s.mu.Lock()
-	defer c.s.mu.Unlock()
+	c.s.lock()
+	defer c.s.unlock()
 	if c.s.conn != c { // the client has connected again
-		return &connEnd{code: packets.SessionTakenOver, err: errConnClosed}
+		return takenOver()
 	}
 	c.s.sendQueuedNow(batch.nano) // PINGRESP follows the messages that have already arrived
 	c.mu.Lock()
@@ -97,33 +97,37 @@ func (c *Conn) handleAck(batch *Batch, t packets.Type, id uint16, code packets.R
 	case packets.TypePubAck:
 		c.s.acknowledged(batch, func() {
 			c.s.queue.PubAck(id, code)
-			c.handleFollowingPubAcks()
+			c.followingAcks(t, func(id uint16) { c.s.queue.PubAck(id, packets.Success) })
 		})
 	case packets.TypePubRec:
 		c.handlePubRec(batch, id, code)
 	case packets.TypePubRel:
 		c.handlePubRel(batch, id)
 	case packets.TypePubComp:
-		c.s.acknowledged(batch, func() { c.s.queue.PubComp(id) })
+		c.s.acknowledged(batch, func() {
+			c.s.queue.PubComp(id)
+			c.followingAcks(t, func(id uint16) { c.s.queue.PubComp(id) })
+		})
 	}
 	c.observeAcknowledged(batch)
 }
 
-// maxFollowingPubAcks limits the time for which publishers wait for the session's lock.
-const maxFollowingPubAcks = 256
+// maxFollowingAcks limits the time for which publishers wait for the session's lock.
+const maxFollowingAcks = 256
 
-// handleFollowingPubAcks handles the short PUBACKs that come next in the reader's buffer, unless
-// somebody observes them. That saves taking the session's lock for each. The caller holds it.
-func (c *Conn) handleFollowingPubAcks() {
+// followingAcks handles the short acknowledgements of type t that come next in the reader's buffer,
+// unless somebody observes them. That saves taking the session's lock for each. The caller holds
+// it.
+func (c *Conn) followingAcks(t packets.Type, handle func(id uint16)) {
 	if len(c.b.hooks.Acknowledged) > 0 || c.b.tracer.On() {
 		return
 	}
-	for range maxFollowingPubAcks {
-		id := c.rd.NextPubAck()
+	for range maxFollowingAcks {
+		id := c.rd.NextAck(t)
 		if id == 0 {
 			return
 		}
-		c.s.queue.PubAck(id, packets.Success)
+		handle(id)
 	}
 }
 
@@ -157,14 +161,14 @@ func unexpected(t packets.Type) error {
 }
 
 // acknowledged runs fn, which handles an acknowledgement from the client, and sends the next
-// messages if there is room now.
+// messages if there is space now.
 func (s *Session) acknowledged(batch *Batch, fn func()) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.lock()
+	defer s.unlock()
 	if !s.serves(batch.conn) {
 		return // another connection or node has the session, so nothing is acknowledged here
 	}
-	s.sendQueuedSoon(batch) // first, for queueChanged
+	s.sendQueuedSoon(batch)
 	fn()
 }
 
@@ -172,46 +176,68 @@ func (s *Session) acknowledged(batch *Batch, fn func()) {
 func (c *Conn) handlePubRel(batch *Batch, id uint16) {
 	s := c.s
 	batch.endRun()
-	if x := c.earlierExchanges(); x != nil {
-		x.Use(id)
-	}
-	s.mu.Lock()
+	earlier := c.earlierExchanges()
+	s.lock()
 	if !s.serves(c) {
-		s.mu.Unlock()
-		return
-	}
-	slot := AckSlot{ID: id, Type: packets.TypePubComp}
-	switch wasFormer := c.takeFormerID(id); {
-	case s.queue.Release(id):
-		s.queue.Finish()
-	case wasFormer: // confirmLoss has released it
-	case s.isPersistent():
-		c.b.journal.ReleasedAgain(s, id)
-		slot.code = packets.PacketIdentifierNotFound
-	default:
-		slot.code = packets.PacketIdentifierNotFound
-	}
-	if c.version < packets.V5 {
-		slot.code = packets.Success // there is no reason code
-	}
-	if !s.isPersistent() {
-		c.queueAck(slot)
-		s.mu.Unlock()
-		batch.markDirty(c)
+		s.unlock()
 		return
 	}
 	// After PUBCOMP, the client may use the identifier for another message. So the journal must
-	// have released it before, also if it was released by an earlier PUBREL. DurabilityMemory makes
+	// have released it before, even if it was released by an earlier PUBREL. DurabilityMemory makes
 	// no difference: otherwise a message from after a crash could be mistaken for an earlier one.
-	slot.Pending = new(ackResult)
-	c.queueAck(slot)
+	var stored *ackResult
+	if s.isPersistent() {
+		stored = new(ackResult)
+	}
+	slots := batch.run.ready[:0] // which endRun has emptied
+	release := func(id uint16) {
+		if earlier != nil {
+			earlier.Use(id)
+		}
+		slots = append(slots,
+			AckSlot{ID: id, Type: packets.TypePubComp, code: c.release(id), Pending: stored})
+	}
+	release(id)
+	c.followingAcks(packets.TypePubRel, release)
+	c.queueAcks(batch, slots)
+	last := slots[len(slots)-1]
+	batch.run.ready = slots[:0]
+	if stored == nil {
+		s.unlock()
+		return
+	}
 	a := ack.NewPending(nil)
 	c.b.journalOf(s.clientID).AwaitDespiteFailure(a, max(c.durability, ack.DurabilityQuorum))
-	s.mu.Unlock()
+	s.unlock()
+	c.completeWhenStored(a, last)
+}
+
+// release frees the packet identifier of a PUBREL, and returns the reason code of the PUBCOMP. The
+// caller holds s.mu.
+func (c *Conn) release(id uint16) packets.ReasonCode {
+	s := c.s
+	switch wasFormer := c.takeFormerID(id); {
+	case s.queue.Release(id):
+		s.queue.Finish()
+		return packets.Success
+	case wasFormer: // confirmLoss has released it
+		return packets.Success
+	case s.isPersistent():
+		c.b.journal.ReleasedAgain(s, id)
+	}
+	if c.version < packets.V5 {
+		return packets.Success // there is no reason code
+	}
+	return packets.PacketIdentifierNotFound
+}
+
+// completeWhenStored sends the PUBCOMPs that share the result of slot when a is complete.
+func (c *Conn) completeWhenStored(a *ack.Pending, slot AckSlot) {
+	s := c.s
 	a.Then(func(code packets.ReasonCode) {
-		s.mu.Lock()
+		s.lock()
 		valid := s.isValid()
-		s.mu.Unlock()
+		s.unlock()
 		// In a cluster, the next owner node does not know that the identifier is free if the
 		// session has left this node. Otherwise the journal tries again.
 		if valid && (!code.IsError() || c.b.cluster != nil) {
@@ -223,9 +249,9 @@ func (c *Conn) handlePubRel(batch *Batch, id uint16) {
 // handleDisconnect handles the client's DISCONNECT.
 func (c *Conn) handleDisconnect(batch *Batch, p *packets.Disconnect) *connEnd {
 	if v, ok := p.Properties.SessionExpiryInterval.Get(); ok {
-		c.s.mu.Lock()
+		c.s.lock()
 		if c.s.expiry == 0 && v != 0 {
-			c.s.mu.Unlock()
+			c.s.unlock()
 			return c.protocolEnd(&packets.Error{
 				Code: packets.ProtocolError, Packet: packets.TypeDisconnect,
 				Field:   "Session Expiry Interval",
@@ -240,7 +266,7 @@ func (c *Conn) handleDisconnect(batch *Batch, p *packets.Disconnect) *connEnd {
 		if longer {
 			c.s.LogMeta()
 		}
-		c.s.mu.Unlock()
+		c.s.unlock()
 		if longer { // a client that waits until the broker closes the connection can rely on it
 			batch.Flush()
 			ctx, cancel := c.contextUntil(time.Now().Add(time.Second))
@@ -248,14 +274,11 @@ func (c *Conn) handleDisconnect(batch *Batch, p *packets.Disconnect) *connEnd {
 			_ = c.s.flushJournal(ctx, c.durability) // a store that fails gets the change later
 		}
 	}
+	end := &connEnd{code: p.ReasonCode}
 	if p.ReasonCode == packets.NormalDisconnection {
 		c.will = false // [MQTT-3.1.2-10]
-		return &connEnd{code: p.ReasonCode}
+	} else if p.ReasonCode != packets.DisconnectWithWillMessage {
+		end.err = errors.New("the client disconnected with " + p.ReasonCode.String())
 	}
-	if p.ReasonCode == packets.DisconnectWithWillMessage {
-		return &connEnd{code: p.ReasonCode}
-	}
-	return &connEnd{
-		code: p.ReasonCode, err: errors.New("the client disconnected with " + p.ReasonCode.String()),
-	}
+	return end
 }

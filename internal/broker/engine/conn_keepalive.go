@@ -40,7 +40,7 @@ func (c *Conn) setKeepAlive(seconds uint16) {
 	}
 }
 
-// arrivedBefore reads bytes that may have arrived before the reader began to wait.
+// arrivedBefore reads bytes that may have arrived before the reader started to wait.
 func (c *Conn) arrivedBefore(began time.Time) (n int, err error) {
 	if !c.rd.IsSocket() && time.Since(began) >= arrivedReadTimeout {
 		return 0, nil // anything that had arrived would have been read

@@ -9,8 +9,12 @@ import (
 	"os"
 	"syscall"
 
+	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/base/ipnet"
 	"github.com/shoalmq/shoal/internal/base/metrics"
-	"github.com/shoalmq/shoal/internal/broker/warnings"
+	"github.com/shoalmq/shoal/internal/broker/access"
+	"github.com/shoalmq/shoal/internal/broker/limits"
+	"github.com/shoalmq/shoal/internal/broker/monitor"
 	"github.com/shoalmq/shoal/internal/transport/listen"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -51,12 +55,12 @@ func (b *Broker) HandshakeFailed(step, remote string, err error) {
 	b.countFailure(b.handshakeWarnings, step, remote, "", err.Error())
 }
 
-func (b *Broker) countFailure(in *warnings.Counter, reason, remote, clientID, detail string) {
+func (b *Broker) countFailure(in *monitor.Warnings, reason, remote, clientID, detail string) {
 	b.counters.CountFailed(reason)
 	in.AddFailure(reason, remote, clientID, detail)
 }
 
-func (b *Broker) logFailures(w warnings.Warning) { warnings.LogFailure(b.log, w) }
+func (b *Broker) logFailures(w monitor.Warning) { monitor.LogFailure(b.log, w) }
 
 // logLevel returns the level of the lines for each connect and disconnect, and whether they are
 // logged.
@@ -98,4 +102,44 @@ func (c *Conn) logEnd(end *connEnd) {
 		c.b.log.Log(context.Background(), level, "connection ended before it was accepted",
 			"remote", fmt.Sprint(c.remote), "error", end.err)
 	}
+}
+
+// warnRefused counts a refused CONNECT for the log, unless it is malformed or the client is only
+// sent to another node. Of the error it logs the Reason String, which is meant for the client and
+// so has no secret.
+func (c *Conn) warnRefused(code packets.ReasonCode, err error) {
+	if _, malformed := errors.AsType[*packets.Error](err); malformed ||
+		code == packets.UseAnotherServer || code == packets.ServerMoved ||
+		code == packets.ServerShuttingDown {
+		return
+	}
+	if c.local != nil && errors.Is(err, ErrSuperseded) {
+		return // the nodes compete for the session of a bridge, and those that lose stand by
+	}
+	c.b.refusalWarnings.Add(code.String(), c.clientID, c.refusalDetail(err))
+}
+
+// refusalDetail returns the client's address, why it was refused, and the remedy if there is one.
+func (c *Conn) refusalDetail(err error) string {
+	detail := fmt.Sprint(c.remote)
+	if reason := errs.ReasonStringOf(err); reason != "" {
+		detail += ": " + reason
+	}
+	if failure, ok := errors.AsType[*access.CheckFailure](err); ok {
+		detail += "; the Authenticator fails: " + failure.Text()
+	}
+	if outside, ok := errors.AsType[*ipnet.OutsideError](err); ok {
+		detail += "; in fact, " + outside.Error()
+	}
+	switch remains, ok := errors.AsType[*creatorRemains](err); {
+	case ok:
+		detail += "; " + remains.remedy
+	case errors.Is(err, ErrOtherPrincipal):
+		detail += "; use another ClientID, or delete the session"
+	case errors.Is(err, limits.ErrNoMemory):
+		detail += "; see " + metrics.MemorySetting
+	case errors.Is(err, limits.ErrNoFiles):
+		detail += "; " + limits.FileLimitRemedy()
+	}
+	return detail
 }

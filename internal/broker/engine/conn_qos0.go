@@ -4,27 +4,26 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
-	"github.com/shoalmq/shoal/internal/broker/qos0"
 	core "github.com/shoalmq/shoal/internal/state/session"
 )
 
-// Package qos0 says how messages of QoS 0 wait for a slow client, and when they are dropped.
+// session/qos0.go says how QoS 0 messages wait for a slow client, and when they are dropped.
 
 // unsentBytes returns the size of the outbox and of the queue of QoS 0. The caller holds c.mu.
 func (c *Conn) unsentBytes() int { return c.out.Len() + c.qos0.Bytes() }
 
-// isOutboxFull reports whether the outbox takes no more messages of QoS 0. The caller holds c.mu.
+// isOutboxFull reports whether the outbox takes no more QoS 0 messages. The caller holds c.mu.
 func (c *Conn) isOutboxFull() bool {
 	n := c.out.Len()
 	return n >= c.limits.OutboxBytes || c.writing && c.link.IsFilledBy(n)
 }
 
-// mustQueueQoS0 reports whether a message of QoS 0 has to wait. The caller holds c.mu.
+// mustQueueQoS0 reports whether a QoS 0 message has to wait. The caller holds c.mu.
 func (c *Conn) mustQueueQoS0() bool { return !c.qos0.IsEmpty() || c.isOutboxFull() }
 
 // queueFrame adds an encoded PUBLISH without a Topic Alias. The caller holds s.mu and c.mu.
 func (s *Session) queueFrame(c *Conn, frame []byte, share string, now int64) {
-	if a := (qos0.Arrival{At: now, After: s.queue.Last()}); !c.qos0.JoinFrame(frame, share, a) {
+	if a := (core.QoS0Arrival{At: now, After: s.queue.Last()}); !c.qos0.JoinFrame(frame, share, a) {
 		c.qos0.DropStale(now, s.limits.QoS0Wait, s.dropSlow)
 		c.qos0.PushFrame(frame, share, a)
 		c.stalled = true
@@ -34,7 +33,7 @@ func (s *Session) queueFrame(c *Conn, frame []byte, share string, now int64) {
 // queueQoS0 adds a message that is encoded when it is sent. The caller holds s.mu and c.mu.
 func (s *Session) queueQoS0(c *Conn, e *core.Entry, now int64) {
 	c.qos0.DropStale(now, s.limits.QoS0Wait, s.dropSlow)
-	c.qos0.Push(e, qos0.Arrival{At: now, After: s.queue.Last()})
+	c.qos0.Push(e, core.QoS0Arrival{At: now, After: s.queue.Last()})
 	c.stalled = true
 }
 
@@ -65,9 +64,7 @@ func (s *Session) encodeQoS0(c *Conn, e *core.Entry, now int64) {
 	case c.local != nil:
 		reason = metrics.DropQueueFull
 	}
-	s.b.drops.Drop(metrics.DroppedEvent{
-		ClientID: s.clientID, TopicName: e.Msg.TopicName, Reason: reason,
-	})
+	s.dropped(e.Msg.TopicName, 0, reason)
 }
 
 // endQoS0 empties the queue of a connection that ends. A client that is only a moment behind gets

@@ -12,7 +12,8 @@ func TestConnFitsItsSizeClass(t *testing.T) {
 	require.LessOrEqual(t, int(unsafe.Sizeof(Conn{})), 768-8)
 }
 
-// The next size class has 704 bytes.
+// The next size classes have 640 and 704 bytes.
 func TestSessionFitsItsSizeClass(t *testing.T) {
-	require.LessOrEqual(t, int(unsafe.Sizeof(Session{})), 640-8)
+	require.LessOrEqual(t, int(unsafe.Sizeof(Session{})), 576-8)
+	require.LessOrEqual(t, int(unsafe.Sizeof(placedSession{})), 640-8)
 }

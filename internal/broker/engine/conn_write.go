@@ -1,14 +1,13 @@
 package engine
 
 import (
-	"context"
 	"errors"
 	"runtime"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/outbox"
 	"github.com/shoalmq/shoal/internal/base/pace"
-	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/transport/poll"
 	"github.com/shoalmq/shoal/packets"
@@ -54,9 +53,9 @@ func (c *Conn) Flush() {
 	c.dirty = false
 	if c.sendDue.Load() {
 		c.mu.Unlock()
-		c.s.mu.Lock()
+		c.s.lock()
 		c.s.sendQueuedNow(c.b.Nano())
-		c.s.mu.Unlock()
+		c.s.unlock()
 		c.mu.Lock()
 	}
 	if c.out.Refused() {
@@ -105,16 +104,16 @@ func (c *Conn) Flush() {
 	c.startWriter(batch)
 }
 
-// sendQueuedNow calls sendQueued if sendQueuedSoon was called. The caller holds s.mu.
+// sendQueuedNow calls sendNow if sendQueuedSoon was called. The caller holds s.mu.
 func (s *Session) sendQueuedNow(now int64) {
 	if c := s.conn; c != nil && c.sendDue.Load() {
 		c.sendDue.Store(false)
-		s.updateQueuedBytes()
-		s.sendQueued(now)
+		s.mark(entriesChanged) // unlock has left them out
+		s.sendNow(now)
 	}
 }
 
-// sendQueuedSoon makes the next Flush call sendQueued, once for all messages and acknowledgements
+// sendQueuedSoon makes the next Flush call sendNow, once for all messages and acknowledgements
 // that have arrived together. The caller holds s.mu.
 func (s *Session) sendQueuedSoon(batch *Batch) {
 	c := s.conn
@@ -122,11 +121,7 @@ func (s *Session) sendQueuedSoon(batch *Batch) {
 		return
 	}
 	c.sendDue.Store(true)
-	c.mu.Lock()
-	if c.markDirty() {
-		batch.dirty = append(batch.dirty, c)
-	}
-	c.mu.Unlock()
+	batch.markDirty(c)
 }
 
 // recentWrite is the last flush of a connection for another client's packets: the time, and the
@@ -254,9 +249,9 @@ const (
 	burstsAtOnce = 8
 )
 
-// hasRoomForQoS0 reports whether a message of QoS 0 may join the bytes that wait for the client.
-// A client that keeps reading may exceed QoS0Bytes until its outbox is empty again. The caller
-// holds c.mu.
+// hasRoomForQoS0 reports whether a QoS 0 message may join the bytes that wait for the client. A
+// client that keeps reading may exceed QoS0Bytes until its outbox is empty again. The caller holds
+// c.mu.
 func (c *Conn) hasRoomForQoS0(waiting int) bool {
 	l := c.limits
 	missing := waiting - l.QoS0Bytes - c.burst
@@ -300,10 +295,10 @@ func (c *Conn) sendQueuedIfStalled() {
 	if !stalled || c.s == nil {
 		return
 	}
-	c.s.mu.Lock()
-	defer c.s.mu.Unlock()
+	c.s.lock()
+	defer c.s.unlock()
 	if c.s.conn == c {
-		c.s.sendQueued(c.b.Nano())
+		c.s.sendNow(c.b.Nano())
 	}
 }
 
@@ -366,23 +361,81 @@ func (c *Conn) markDirty() bool {
 	return first
 }
 
-// ackFlusher writes acknowledgements that become ready on another goroutine than that of their
+// flushAcks writes acknowledgements that become ready on another goroutine than that of their
 // connection. One event often completes many messages. One goroutine writes all of them, so that
-// the acknowledgements for a connection are sent in one write.
-type ackFlusher struct {
-	conns *syncx.Batcher[*Conn] // each at most once, since it is marked dirty
-}
-
-// add schedules a flush of c, which the caller has just marked dirty. The caller holds no lock.
-func (f *ackFlusher) add(c *Conn) { f.conns.Add(c) }
-
-// run flushes connections until ctx ends. Remaining acknowledgements are written when their
-// connections end.
-func (f *ackFlusher) run(ctx context.Context) {
-	for f.conns.Wait(ctx) {
+// the acknowledgements for a connection are sent in one write. It runs until the broker stops.
+// Remaining acknowledgements are written when their connections end.
+func (b *Broker) flushAcks() {
+	for b.toFlush.Wait(b.life) {
 		runtime.Gosched() // more acknowledgements may become ready for the same connections
-		for _, c := range f.conns.Take() {
+		for _, c := range b.toFlush.Take() {
 			c.Flush()
 		}
 	}
+}
+
+// Answers to clients contain reason codes and texts from authenticators, interceptors and stores.
+// The functions here adapt them to the packet, so that every answer can be sent.
+
+// encodeResponse encodes a packet, and replaces reason codes that its type must not have. If the
+// packet is larger than the client accepts [MQTT-3.1.2-24] [MQTT-3.2.2-19], or a text cannot be
+// encoded, encodeResponse leaves out optional properties. It fails if the packet is still too
+// large.
+func (c *Conn) encodeResponse(p packets.Packet) ([]byte, error) {
+	var reason *packets.Optional[string]
+	var others []*packets.Optional[string]
+	switch p := p.(type) {
+	case *packets.ConnAck:
+		p.ReasonCode = errs.AllowedCode(p.ReasonCode, p.Type())
+		reason = &p.Properties.ReasonString
+		others = []*packets.Optional[string]{
+			&p.Properties.ServerReference,
+			&p.Properties.ResponseInformation,
+		}
+	case *packets.PubAck:
+		reason = &p.Properties.ReasonString
+	case *packets.PubRec:
+		reason = &p.Properties.ReasonString
+	case *packets.SubAck:
+		errs.AllowCodes(p.ReasonCodes, p.Type())
+		reason = &p.Properties.ReasonString
+	case *packets.UnsubAck:
+		errs.AllowCodes(p.ReasonCodes, p.Type())
+		reason = &p.Properties.ReasonString
+	case *packets.Disconnect:
+		p.ReasonCode = errs.AllowedCode(p.ReasonCode, p.Type())
+		reason = &p.Properties.ReasonString
+		others = []*packets.Optional[string]{&p.Properties.ServerReference}
+	}
+	b, err := c.encode(p)
+	if reason != nil && reason.Set && err != nil {
+		*reason = packets.Optional[string]{}
+		b, err = c.encode(p)
+	}
+	if err != nil && len(others) > 0 {
+		if !errors.Is(err, errTooLarge) {
+			c.logger().Error("a text for a client cannot be encoded and is left out",
+				"packet", p.Type().String(), "error", err)
+		}
+		for _, text := range others {
+			*text = packets.Optional[string]{}
+		}
+		b, err = c.encode(p)
+	}
+	return b, err
+}
+
+// encode encodes a packet. It fails if the packet is larger than the client accepts.
+func (c *Conn) encode(p packets.Packet) ([]byte, error) {
+	b, err := packets.Append(nil, p, c.version)
+	if err == nil && c.out.Max > 0 && int64(len(b)) > int64(c.out.Max) {
+		return nil, errTooLarge
+	}
+	return b, err
+}
+
+// errTooLarge ends a connection whose client must get a packet that is larger than it accepts.
+var errTooLarge = &errs.Error{
+	ReasonCode: packets.PacketTooLarge,
+	Reason:     "an answer is larger than the Maximum Packet Size of the client",
 }

@@ -12,11 +12,13 @@ import (
 	"unicode/utf8"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/broker/limits"
-	"github.com/shoalmq/shoal/internal/broker/recheck"
-	"github.com/shoalmq/shoal/internal/broker/tenancy"
+	"github.com/shoalmq/shoal/internal/state/naming"
+	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/transport/listen"
+	"github.com/shoalmq/shoal/internal/transport/wire"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -29,7 +31,8 @@ func (c *Conn) handshake(deadline time.Time) *connEnd {
 	c.clientID = p.ClientID
 	began := time.Now()
 	defer func() { c.b.counters.LoginTime.Observe(time.Since(began)) }()
-	c.recordConnect(p)
+	c.cleanStart, c.isTLS = p.CleanStart, hasTLS(c.nc)
+	c.traceConnect(p)
 	ctx := c.timeoutAt(deadline, (*awaitingLogin)(c))
 	defer ctx.Cancel()
 	if err := c.connect(ctx, p); err != nil {
@@ -57,6 +60,9 @@ func (c *Conn) readConnect() (*packets.Connect, error) {
 	var p packets.Connect
 	err = p.Decode(h, body, 0)
 	c.bridge = p.Bridge
+	if mark := core.BridgeMark(p.Properties.UserProperties); mark != "" && len(mark) <= maxBridgeMark {
+		c.ensureExtras().bridgeMark = strings.Clone(mark)
+	}
 	// set even after an error, as far as the packet could be read
 	c.version = p.ProtocolVersion
 	c.out.Max = p.Properties.MaximumPacketSize.Or(0)
@@ -108,9 +114,9 @@ func (c *Conn) refuse(err error) *connEnd {
 	case errors.Is(err, errWillInDoubt):
 		return end
 	case errors.As(err, &perr):
-		// After a malformed packet, only an MQTT client gets an answer. The packet shows that it
-		// is one if it is a CONNECT of MQTT 5, or has one of two errors for which MQTT 3.1.1 has
-		// return codes, or if an enhanced authentication has begun.
+		// After a malformed packet, only an MQTT client gets an answer. The packet shows that it is
+		// one if it is a CONNECT of MQTT 5, or has one of two errors for which MQTT 3.1.1 has
+		// return codes, or if an enhanced authentication has started.
 		known := c.readExtras().enhanced != nil || perr.Packet == packets.TypeConnect &&
 			(c.version == packets.V5 ||
 				perr.Code == packets.UnsupportedProtocolVersion ||
@@ -200,7 +206,7 @@ func (c *Conn) connect(ctx context.Context, p *packets.Connect) error {
 	if ban := c.banned(); ban != nil {
 		return ban.Refusal()
 	}
-	user := recheck.User{Tenant: principal.Tenant, Name: principal.Name}
+	user := access.User{Tenant: principal.Tenant, Name: principal.Name}
 	if err := c.b.access.Revocations().Check(user, revoked); err != nil {
 		return err
 	}
@@ -250,8 +256,8 @@ func (c *Conn) connect(ctx context.Context, p *packets.Connect) error {
 		return err
 	}
 	c.finishGivenSubscriptions()
-	c.s.mu.Lock()
-	defer c.s.mu.Unlock()
+	c.s.lock()
+	defer c.s.unlock()
 	if !c.isAuthorized(c.b.Nano()) { // permissions may have changed since the authentication
 		c.checkLater()
 	}
@@ -316,6 +322,9 @@ func (c *Conn) encodeConnAck(p *packets.Connect, settings *ConnectSettings, assi
 // connAcks has empty packets, which would be a large part of the garbage of a handshake.
 var connAcks = sync.Pool{New: func() any { return new(packets.ConnAck) }}
 
+// maxBridgeMark limits what core.Expand adds to a message beyond the size of its packet.
+const maxBridgeMark = 512
+
 // setSessionPresent sets Session Present in an encoded CONNACK (section 3.2.2.1.1).
 func setSessionPresent(connAck []byte) {
 	h, _ := packets.ParseFixedHeader(connAck) // it is valid
@@ -340,14 +349,94 @@ func (c *Conn) setProperties(ack *packets.ConnAck, p *packets.Connect, settings 
 		pr.AuthenticationData = a.final
 	}
 	c.b.caps.Announce(pr)
+	if c.isUplink() {
+		pr.UserProperties = []packets.UserProperty{{Key: core.BridgeProperty, Value: "1"}}
+	}
 	if settings.ResponseInformation != "" {
 		pr.ResponseInformation = packets.Some(settings.ResponseInformation)
 	}
 	if assigned {
-		_, own := tenancy.Split(p.ClientID)
+		_, own := naming.SplitTenant(p.ClientID)
 		pr.AssignedClientIdentifier = packets.Some(own)
 	}
 	if settings.KeepAlive != p.KeepAlive {
 		pr.ServerKeepAlive = packets.Some(settings.KeepAlive)
 	}
+}
+
+// hangUpAfter is the time in line after which a client may have closed its connection.
+const hangUpAfter = 500 * time.Millisecond
+
+// timeoutAt is Conn.contextUntil, except that the time in line does not count.
+func (c *Conn) timeoutAt(deadline time.Time, w syncx.Waiter) *syncx.Timeout {
+	c.mayBlock()
+	ctx := c.ctx.NewTimeout(c.b.values, deadline, w)
+	if c.b.life.Err() != nil {
+		c.ctx.End()
+	}
+	return ctx
+}
+
+// awaitingTLS is a Conn whose TLS handshake may wait in line.
+type awaitingTLS Conn
+
+// HasWaited implements syncx.Waiter.
+func (w *awaitingTLS) HasWaited(_ time.Duration, newDeadline time.Time) bool {
+	(*Conn)(w).setDeadline(newDeadline)
+	return true // package listen looks whether the client has left
+}
+
+// awaitingLogin is a Conn whose Authenticator may wait in line, for the hash of the password.
+type awaitingLogin Conn
+
+// HasWaited implements syncx.Waiter.
+func (w *awaitingLogin) HasWaited(waited time.Duration, newDeadline time.Time) bool {
+	c := (*Conn)(w)
+	c.setDeadline(newDeadline)
+	return waited < hangUpAfter || !wire.HasHungUp(c.nc) || c.checkHangUp() == nil
+}
+
+// checkHangUp returns an error if the client has closed its connection after the CONNECT. One that
+// has sent more packets still wants them handled.
+func (c *Conn) checkHangUp() error {
+	if _, err := c.rd.FillArrived(arrivedReadTimeout); err != nil && c.rd.Buffered() == 0 {
+		return err
+	}
+	return nil
+}
+
+// attachInTurn is attachOrReplace, after the wait in line on a node of a cluster.
+func (c *Conn) attachInTurn(ctx context.Context, p *packets.Connect, settings *ConnectSettings,
+	assigned bool,
+) error {
+	cl := c.b.cluster
+	if cl == nil {
+		return c.b.attachOrReplace(ctx, c, p, settings, assigned)
+	}
+	key := limits.LineKey{Persistent: settings.SessionExpiryInterval > 0}
+	began := time.Now()
+	if placed := cl.State().Placement(p.ClientID); placed != nil {
+		key.Owner = placed.Owner
+	}
+	release, err := c.b.connectLines.Take((*waitContext)(c), key)
+	if err != nil {
+		return err
+	}
+	defer release()
+	waited := time.Since(began)
+	deadline, _ := ctx.Deadline()
+	ctx, cancel := c.contextUntil(deadline.Add(waited))
+	defer cancel()
+	if waited >= hangUpAfter {
+		// A client that has hung up may be connected again, and must not lose its session to this
+		// CONNECT.
+		c.setDeadline(deadline.Add(waited))
+		if err := c.checkHangUp(); err != nil {
+			return err
+		}
+		if ban := c.banned(); ban != nil {
+			return ban.Refusal()
+		}
+	}
+	return c.b.attachOrReplace(ctx, c, p, settings, assigned)
 }

@@ -5,8 +5,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/access"
-	"github.com/shoalmq/shoal/internal/broker/phase"
-	"github.com/shoalmq/shoal/internal/broker/view"
+	"github.com/shoalmq/shoal/internal/broker/monitor"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
@@ -49,7 +48,7 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, settin
 	if err != nil {
 		return err // a CONNACK that the client cannot receive must not change its session
 	}
-	a.will = newWill(b, c, p, settings.Will)
+	a.will = newWill(c, p, settings.Will)
 	a.old = b.sessions.Wake(p.ClientID)
 	if err := a.checkCreator(); err != nil {
 		return err
@@ -87,9 +86,10 @@ func (a *attachment) checkRoom() error {
 		return nil
 	case !a.b.mayCreateSession(id):
 		return errTooManySessions
-	case a.b.lacksMemoryForSession(a.c, a.settings):
+	case a.c.local != nil || !a.isPersistent(): // the rest is for persistent clients
+	case a.b.limits.RefusesLasting():
 		return errOnlyReserve
-	case a.c.local == nil && a.isPersistent() && a.b.isStoreFarOverLimit(id):
+	case a.b.isStoreFarOverLimit(id):
 		return errStoreFull
 	}
 	return nil
@@ -165,7 +165,7 @@ func (a *attachment) take(ctx context.Context) (err error) {
 		})
 	}
 	if a.isPersistent() && !a.present && b.isStoreFailing(id) && b.journalOf(id).KVWriter().Full() {
-		// The journal has no room for new sessions while the store fails.
+		// The journal has no space for new sessions while the store fails.
 		return a.refuse(ErrStoreUnavailable)
 	}
 	return nil
@@ -195,28 +195,28 @@ func (a *attachment) storeSession(ctx context.Context) error {
 	if a.b.cluster != nil && (a.s.prolong(expiry) || hasTaken) {
 		_ = a.s.flushJournal(ctx, a.c.durability) // a store that fails gets the change later
 	}
-	a.s.awaitFirstPage(ctx)
+	a.s.Visit(func() { a.s.queue.awaitFirstPage(ctx) })
 	return nil
 }
 
 // accept attaches the connection to the session, and sends the CONNACK and the queued messages.
 func (a *attachment) accept() error {
 	b, c, s := a.b, a.c, a.s
-	s.mu.Lock()
-	if b.cluster != nil && !b.cluster.State().Holds(b.cluster.Name(), s.clientID, a.epoch) {
+	s.lock()
+	if !s.place.holdsClaim(a.epoch) {
 		// Another node has claimed the ClientID, or the cluster has evicted this node. If that
 		// happens from now on, the connection is already attached to the session, and is fenced.
-		s.mu.Unlock()
+		s.unlock()
 		return a.refuse(ErrSuperseded)
 	}
 	if ban := c.banned(); ban != nil {
 		// The client was banned while it was connecting. A later ban finds the connection.
-		s.mu.Unlock()
+		s.unlock()
 		return a.refuse(ban.Refusal())
 	}
-	if !s.enter(phase.Owned) {
+	if !s.enter(PhaseOwned) {
 		// The session has expired, because its previous connection took too long to end.
-		s.mu.Unlock()
+		s.unlock()
 		return &errs.Error{
 			ReasonCode: packets.ServerBusy,
 			Reason:     "the session ended while it was being taken; connect again",
@@ -231,8 +231,8 @@ func (a *attachment) accept() error {
 	s.resumeRetained()
 	released := s.queue.Released()
 	durable := s.durable
-	s.sendQueued(b.Nano())
-	s.mu.Unlock()
+	s.sendNow(b.Nano())
+	s.unlock()
 
 	c.established = true
 	c.resendPubRels(released, durable)
@@ -251,7 +251,7 @@ func (a *attachment) link() {
 	s.resumed = a.present
 	s.expiry = a.settings.SessionExpiryInterval
 	s.will = a.will
-	s.epoch, s.servedEpoch = a.epoch, a.epoch
+	s.place.serve(a.epoch)
 	s.creator.set(s.creatorAfter(a.creator))
 	s.limits = c.limits
 	if s.expiry == 0 && c.local == nil {
@@ -284,7 +284,12 @@ func (a *attachment) beginSending() {
 	c.mu.Lock()
 	c.out.Append(a.connAck)
 	c.mu.Unlock()
+	var bridgeSince int64
+	if c.isUplink() {
+		bridgeSince = a.b.Nano()
+	}
 	a.s.queue.Attach(core.Conn{
+		BridgeSince:       bridgeSince,
 		Taker:             c.local,
 		Intercept:         a.b.hooks.InterceptDeliver != nil,
 		UseLocks:          a.b.cluster != nil,
@@ -322,9 +327,9 @@ func (a *attachment) cancelDelayedWill(ctx context.Context) error {
 	} else if err := b.cluster.node.Accept(ctx, s.clientID, a.epoch); err != nil {
 		return err
 	}
-	s.mu.Lock()
+	s.lock()
 	w := s.will
-	s.mu.Unlock()
+	s.unlock()
 	if w == nil {
 		return nil
 	}
@@ -364,9 +369,9 @@ func (b *Broker) takeSession(ctx context.Context, id string, creator fsm.Creator
 		}
 	}
 	s = b.newSession(id)
-	s.began = view.BeganFirst
+	s.began = monitor.BeganFirst
 	if cleanStart {
-		s.began = view.BeganCleanStart
+		s.began = monitor.BeganCleanStart
 	}
 	b.journal.steps().Created(s)
 	if !s.countNewInQuota(replaces) {
@@ -384,10 +389,7 @@ func (b *Broker) takeSession(ctx context.Context, id string, creator fsm.Creator
 // AwaitCleared.
 func (b *Broker) CloseOldConn(ctx context.Context, s *Session, discard bool,
 ) (over bool, err error) {
-	s.mu.Lock()
-	c := s.conn
-	s.mu.Unlock()
-	if !b.closeConn(ctx, s, c, discard) {
+	if !b.closeConn(ctx, s, s.currentConn(), discard) {
 		return false, nil
 	}
 	return true, s.AwaitCleared(ctx) // otherwise a message could match it, and count as delivered
@@ -399,28 +401,30 @@ func (b *Broker) closeConn(ctx context.Context, s *Session, c *Conn, discard boo
 	if c != nil {
 		c.drainInput(ctx)
 	}
-	s.mu.Lock()
+	s.lock()
 	if s.conn != nil && s.conn != c {
-		s.mu.Unlock()
+		s.unlock()
 		return false
 	}
 	s.takeConn()
-	old, w := s.oldConn, s.will // the session keeps the will, since the new CONNECT may be refused
+	// The session keeps the will, since the new CONNECT may be refused.
+	old, w := s.readExtras().oldConn, s.will
 	if s.cleared != nil {
-		s.mu.Unlock()
+		s.unlock()
 		return true
 	}
 	over = discard || s.expiry == 0
 	if !over {
 		s.awaitConnect()
 	}
-	s.mu.Unlock()
+	s.unlock()
 	if old != nil {
 		old.kick(closeReason{code: packets.SessionTakenOver, reason: reasonTakenOver})
 		if old.awaitStopped(ctx, CloseTimeout) {
-			s.mu.Lock()
-			s.oldConn = nil
-			s.mu.Unlock()
+			s.Visit(func() {
+				s.ensureExtras().oldConn = nil
+				s.releaseExtras()
+			})
 			if w != nil && (!old.will || old.suppressesWill() ||
 				b.cfg.Compatibility.NoWillOnTakeover) {
 				w.cancelByClient() // the client has sent DISCONNECT, or has reconnected
@@ -454,7 +458,7 @@ func (c *Conn) setPrincipal(p *access.Principal) {
 // creator returns what a session records if the connection creates it.
 func (c *Conn) creator() fsm.Creator {
 	creator := fsm.Creator{Queue: c.principal.Limits.Queue(), Tenant: c.principal.Tenant}
-	hasLevel := c.b.cluster == nil || c.b.cluster.HasLevel(fsm.CreatorLevel)
+	hasLevel := c.b.cluster.allHaveLevel(fsm.CreatorLevel)
 	switch p := c.principal; {
 	case c.b.cfg.AnyPrincipal:
 	case !p.RealmOrNone().AnySession:
@@ -481,14 +485,11 @@ func (s *Session) setCreator(c fsm.Creator) {
 	}
 	s.limits = s.b.limits.WithQueue(s.limits, s.limits.Queue().With(c.Queue), s.limits.WhenFull)
 	s.queue.SetLimits(&s.limits.Core)
-	if s.own != nil {
-		s.reviewOwn()
-	}
 }
 
 func (s *Session) createdBy() fsm.Creator {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.lock()
+	defer s.unlock()
 	return s.creator.get()
 }
 
@@ -512,7 +513,7 @@ var ErrStoreUnavailable = &errs.Error{
 	Reason:     "the store that keeps sessions fails; connect again later",
 }
 
-// minimumWindow returns core.Conn.MinimumWindow. The program, and a client that has asked for a
+// minimumWindow returns core.Conn.MinimumWindow. The application, and a client that has asked for a
 // Receive Maximum, get a fixed window: they may wait for that many messages before they acknowledge
 // any.
 func (c *Conn) minimumWindow(p *packets.Connect) uint16 {

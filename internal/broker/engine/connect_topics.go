@@ -5,8 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/shoalmq/shoal/internal/broker/streamname"
-	"github.com/shoalmq/shoal/internal/broker/tenancy"
+	"github.com/shoalmq/shoal/internal/state/naming"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
@@ -46,13 +45,13 @@ func (c *Conn) brokerTopic(name string) string {
 // brokerFilter returns the broker's filter for a TopicFilter of the client, and the Rewrite that
 // has changed it, or nil.
 func (c *Conn) brokerFilter(filter string) (string, *topics.Rewrite) {
-	f, readsStream := streamname.Parse(filter)
-	if !readsStream || !c.b.own.HasStreams() || f.Tenant != "" ||
+	f, readsStream := naming.ParseStreamFilter(filter)
+	if !readsStream || !c.b.system.HasStreams() || f.Tenant != "" ||
 		topics.ValidateFilter(f.String()) != nil {
 		return filterFor(filter, c.readExtras().topics, c.mount)
 	}
 	full, r := filterFor(f.Topics, c.readExtras().topics, c.mount)
-	f.Tenant, f.Topics = tenancy.Split(full)
+	f.Tenant, f.Topics = naming.SplitTenant(full)
 	return f.String(), r
 }
 
@@ -99,7 +98,7 @@ func (c *Conn) beginGivenSubscriptions() {
 }
 
 // finishGivenSubscriptions sends their retained messages. The client cannot know that one has
-// failed, so it is made to connect again, unless the subscription is refused for good.
+// failed, so it is made to connect again, unless the subscription is refused permanently.
 func (c *Conn) finishGivenSubscriptions() {
 	if len(c.subscribing.all()) == 0 {
 		return
@@ -127,8 +126,8 @@ type TopicsOutlook struct {
 // TopicsOutlook is for a topic with the mount point, and the subscription with a filter, which may
 // be "". The names are empty where no rewrite applies.
 func (s *Session) TopicsOutlook(topic, filter string) (o TopicsOutlook) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.lock()
+	defer s.unlock()
 	conn := s.queue.Conn()
 	name, within := strings.CutPrefix(topic, conn.Mount)
 	if conn.Topics == nil || !within {

@@ -4,12 +4,10 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/metrics"
-	"github.com/shoalmq/shoal/internal/broker/health"
-	"github.com/shoalmq/shoal/internal/broker/phase"
-	"github.com/shoalmq/shoal/internal/broker/reserved"
-	"github.com/shoalmq/shoal/internal/state/broadcast"
+	"github.com/shoalmq/shoal/internal/broker/limits"
+	"github.com/shoalmq/shoal/internal/state/fanout"
+	"github.com/shoalmq/shoal/internal/state/naming"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -40,13 +38,13 @@ func (b *Broker) deliverMerged(batch *Batch, subs []*Subscription) {
 	s := subs[0].s
 	if len(subs) > 1 && b.access.HasAuthorizer() {
 		m := batch.routed.forRights()
-		s.mu.Lock()
+		s.lock()
 		if s.restrictions != nil {
 			subs = slices.DeleteFunc(subs, func(sub *Subscription) bool {
 				return !s.hasEnded(sub) && !s.takesFor(sub, m)
 			})
 		}
-		s.mu.Unlock()
+		s.unlock()
 	}
 	if len(subs) == 1 {
 		b.deliverTo(batch, subs[0])
@@ -96,25 +94,34 @@ func (b *Broker) deliver(batch *Batch, sub *Subscription, qos packets.QoS, rap b
 	if isCopy, taken := r.isCopy(sub, qos, share); isCopy {
 		return taken
 	}
-	// The queue of a session checks the expiry, too.
-	if r.hasExpired() && (sub.local != nil || qos == 0 && !sub.s.isStream()) {
-		return b.dropExpired(r, sub)
-	}
 	retain := r.packet.Retain && rap
-	var queues, isBehind bool
-	if qos == 0 && sub.local == nil && (b.cfg.Compatibility.QueueQoS0 || sub.s.isStream()) {
-		queues, isBehind = sub.s.queuesQoS0(r, share)
-	}
 	var taken bool
-	switch {
+	switch stream := sub.s.stream(); {
+	case stream != nil:
+		e := core.Entry{QoS: qos, Retain: retain, SubIDs: ids, Share: share}
+		taken = stream.deliver(batch, sub, e)
+	case r.hasExpired() && (sub.local != nil || qos == 0): // a queue checks the expiry itself
+		return b.dropExpired(r, sub)
 	case sub.local != nil:
 		taken = sub.local.push(r, sub, r.Message(), qos, retain, ids,
 			share != "")
 		if !taken && share != "" {
 			batch.dropReason = metrics.DropQueueFull
 		}
-	case qos == 0 && !queues:
-		taken = sub.s.deliverQoS0(batch, sub, retain, ids, share, isBehind)
+	case qos == 0:
+		var queues, isBehind bool
+		if q := sub.s.bridge(); q != nil {
+			if queues, isBehind = q.queuesQoS0(r); queues {
+				qos = 1
+			}
+		} else if b.cfg.Compatibility.QueueQoS0 {
+			queues, isBehind = sub.s.queuesQoS0(r, share)
+		}
+		if !queues {
+			taken = sub.s.deliverQoS0(batch, sub, retain, ids, share, isBehind)
+			break
+		}
+		fallthrough
 	default:
 		taken = b.deliverAcked(batch, sub, qos, retain, ids, share)
 	}
@@ -132,38 +139,35 @@ func (b *Broker) deliver(batch *Batch, sub *Subscription, qos packets.QoS, rap b
 // dropExpired reports that a message was dropped because it has expired. It returns true, since no
 // other member of a shared group may get it.
 func (b *Broker) dropExpired(r *Routed, sub *Subscription) bool {
-	e := metrics.DroppedEvent{
-		TopicName: r.Message().TopicName, QoS: r.QoS(), Reason: metrics.DropExpired,
-	}
-	if sub.s != nil {
-		e.ClientID = sub.s.clientID
-	}
-	b.drops.Drop(e)
+	b.drops.Drop(metrics.DroppedEvent{
+		ClientID: sub.owner(), TopicName: r.Message().TopicName, QoS: r.QoS(),
+		Reason: metrics.DropExpired,
+	})
 	return true
 }
 
-// queuesQoS0 reports whether a message of QoS 0 goes into the session's queue; see
+// queuesQoS0 reports whether a QoS 0 message goes into the session's queue; see
 // shoal.WithQueuedQoS0. After the client has returned, it does so until it would overtake none.
 // isBehind says that the client is connected, and that the message would overtake some.
 func (s *Session) queuesQoS0(r *Routed, share string) (queues, isBehind bool) {
-	if share != "" || s.own != nil && !s.own.IsStream() || reserved.IsServerTopic(r.packet.TopicName) {
+	if share != "" || s.system != nil || naming.IsServerTopic(r.packet.TopicName) {
 		return false, false
 	}
-	s.mu.Lock()
+	s.lock()
 	waits := s.expiry > 0
-	if s.conn != nil && s.own == nil {
+	if s.conn != nil {
 		// A resumed session has its queue even if it ends with this connection.
 		waits = (waits || s.resumed) && s.queue.Unsent() != 0
 		isBehind = waits
 	}
 	waits = waits && !s.isRefusing() // it cannot be refused, and would use up the headroom
-	s.mu.Unlock()
+	s.unlock()
 	return waits && !s.b.lacksRoomForQoS0(s.clientID), isBehind
 }
 
-// queuesQoS0 reports whether messages of QoS 0 wait for absent clients.
+// queuesQoS0 reports whether QoS 0 messages wait for offline clients.
 func (b *Broker) queuesQoS0(topic string) bool {
-	return b.cfg.Compatibility.QueueQoS0 && !reserved.IsServerTopic(topic)
+	return b.cfg.Compatibility.QueueQoS0 && !naming.IsServerTopic(topic)
 }
 
 func (b *Broker) lacksRoomForQoS0(clientID string) bool {
@@ -182,9 +186,8 @@ func (b *Broker) filterOf(sub *Subscription) string {
 func (b *Broker) deliverAcked(batch *Batch, sub *Subscription, qos packets.QoS, retain bool,
 	ids []uint32, share string,
 ) bool {
-	r := &batch.routed
 	return sub.s.deliverQueued(batch, sub, &core.Entry{
-		Msg: r.messageFor(sub.s), QoS: qos, Retain: retain,
+		Msg: batch.routed.Message(), QoS: qos, Retain: retain,
 		SubIDs: ids, Share: share,
 	}, b.filterOf(sub))
 }
@@ -194,14 +197,14 @@ func (s *Session) deliverQoS0(batch *Batch, sub *Subscription, retain bool, ids 
 	share string, isBehind bool,
 ) bool {
 	r := &batch.routed
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.lock()
+	defer s.unlock()
 	c := s.conn
 	if !s.takes(sub, r) {
 		return false
 	}
 	if c == nil { // QoS 0 messages are not queued for disconnected clients
-		if share == "" && !reserved.IsServerTopic(r.packet.TopicName) {
+		if share == "" && !naming.IsServerTopic(r.packet.TopicName) {
 			s.dropOffline(r.Message().TopicName)
 		}
 		return false
@@ -213,10 +216,9 @@ func (s *Session) deliverQoS0(batch *Batch, sub *Subscription, retain bool, ids 
 		return s.holdQoS0(c, core.Entry{Msg: r.Message(), Retain: retain, SubIDs: ids}) ||
 			s.tooSlow(batch, share)
 	}
-	if !c.sendsAtOnce(batch.nano) {
-		return s.deferQoS0(batch, core.Entry{
-			Msg: r.Message(), Retain: retain, SubIDs: ids, Share: share,
-		})
+	if !c.sendsAtOnce(batch.nano) { // it waits for a check or an interceptor; see deliver_check.go
+		e := core.Entry{Msg: r.Message(), Retain: retain, SubIDs: ids, Share: share}
+		return c.deferQoS0(e, batch.nano) || s.tooSlow(batch, share)
 	}
 	s.sendQueuedNow(batch.nano) // what came before, whatever its QoS
 	c.mu.Lock()
@@ -229,7 +231,7 @@ func (s *Session) deliverQoS0(batch *Batch, sub *Subscription, retain bool, ids 
 	}
 	var frame []byte
 	if !retain && len(ids) == 0 {
-		frame = r.frame(s.version())
+		frame = r.frame(s.queue.Version())
 	}
 	if frame != nil && !s.queue.Plain(len(frame)) {
 		frame = nil
@@ -255,10 +257,7 @@ func (s *Session) deliverQoS0(batch *Batch, sub *Subscription, retain bool, ids 
 			batch.passOver(reason)
 			return false
 		}
-		s.b.drops.Drop(metrics.DroppedEvent{
-			ClientID: s.clientID, TopicName: r.Message().TopicName,
-			Reason: reason,
-		})
+		s.dropped(r.Message().TopicName, 0, reason)
 		return false
 	}
 	if c.markDirty() {
@@ -271,26 +270,17 @@ func (s *Session) deliverQoS0(batch *Batch, sub *Subscription, retain bool, ids 
 }
 
 // passOver records why a member has not taken a message, which another one may take
-// [MQTT-3.1.2-25]. A full queue remains the reason, since DeliverShared may still make room in it.
+// [MQTT-3.1.2-25]. A full queue remains the reason, since DeliverShared may still make space in it.
 func (batch *Batch) passOver(reason metrics.DropReason) {
 	if batch.dropReason != metrics.DropQueueFull {
 		batch.dropReason = reason
 	}
 }
 
-// passOverFull is passOver for a member that has no room.
+// passOverFull is passOver for a member that has no space.
 func (batch *Batch) passOverFull(s *Session, reason metrics.DropReason) {
 	batch.dropReason = reason
 	batch.fullMembers = append(batch.fullMembers, s)
-}
-
-// deferQoS0 is deliverQoS0 for a message that must wait for an authorization check or an
-// interceptor; see deliver_check.go. The caller holds s.mu.
-func (s *Session) deferQoS0(batch *Batch, e core.Entry) bool {
-	if !s.conn.deferQoS0(e, batch.nano) {
-		return s.tooSlow(batch, e.Share)
-	}
-	return true
 }
 
 // tooSlow returns false. It reports the message as dropped, unless another member of the shared
@@ -304,23 +294,32 @@ func (s *Session) tooSlow(batch *Batch, share string) bool {
 	return false
 }
 
-func (s *Session) dropSlow(topic string) {
+// dropped reports a message that the client does not get.
+func (s *Session) dropped(topic string, qos packets.QoS, reason metrics.DropReason) {
 	s.b.drops.Drop(metrics.DroppedEvent{
-		ClientID: s.clientID, TopicName: topic, Reason: metrics.DropSlowConsumer,
+		ClientID: s.clientID, TopicName: topic, QoS: qos, Reason: reason,
 	})
 }
 
-// dropOffline reports a message of QoS 0 for a persistent session without a connection. While the
-// session moves, its client may get the message from the other node. The caller holds s.mu.
-func (s *Session) dropOffline(topic string) {
-	if s.expiry > 0 && (s.phase == phase.Owned || s.phase == phase.Asleep || s.unread != nil) {
-		s.b.drops.Drop(metrics.DroppedEvent{
-			ClientID: s.clientID, TopicName: topic, Reason: metrics.DropOffline,
-		})
+// dropOf returns the event for a drop or a refusal of an entry.
+func (s *Session) dropOf(e *core.Entry, reason metrics.DropReason) metrics.DroppedEvent {
+	return metrics.DroppedEvent{
+		ClientID: s.clientID, TopicName: e.Msg.TopicName, QoS: e.QoS, Reason: reason,
 	}
 }
 
-// deliverQueued puts the message into the session's queue, and sends it if there is room. It
+func (s *Session) dropSlow(topic string) { s.dropped(topic, 0, metrics.DropSlowConsumer) }
+
+// dropOffline reports a QoS 0 message for a persistent session without a connection. While the
+// session moves, its client may get the message from the other node. The caller holds s.mu.
+func (s *Session) dropOffline(topic string) {
+	if s.expiry > 0 && (s.phase == PhaseOwned || s.phase == PhaseAsleep ||
+		s.place.Unread() != nil) {
+		s.dropped(topic, 0, metrics.DropOffline)
+	}
+}
+
+// deliverQueued puts the message into the session's queue, and sends it if there is space. It
 // returns true if the session has the message, or if the publisher gets an error.
 func (s *Session) deliverQueued(batch *Batch, sub *Subscription, e *core.Entry,
 	filter string,
@@ -330,7 +329,7 @@ func (s *Session) deliverQueued(batch *Batch, sub *Subscription, e *core.Entry,
 	if s == nil {
 		return false
 	}
-	defer s.mu.Unlock()
+	defer s.unlock()
 	s.takeMissed()
 	if s != found { // it has slept since sub was found
 		sub = s.subs.Get(sub.filter)
@@ -343,30 +342,35 @@ func (s *Session) deliverQueued(batch *Batch, sub *Subscription, e *core.Entry,
 // holds s.mu.
 func (s *Session) enqueue(batch *Batch, sub *Subscription, e *core.Entry, filter string,
 ) (taken bool) {
-	e.Broadcast = batch.recipients >= broadcast.ManyRecipients
+	e.Broadcast = batch.recipients >= fanout.ManyRecipients
 	admitted, refused := s.admit(batch, e)
 	if !admitted {
 		return refused
 	}
-	if m := s.readExtras().move; m != nil && batch.routed.durability != ack.DurabilityMemory {
-		m.Hold(batch.routed.Pending())
+	r := &batch.routed
+	if r.target.IsSet() || r.possiblyDelivered {
+		// The failed node may have sent the message to the client without telling any other node.
+		// That is only possible at QoS 1, since QoS 2 messages are stored before they are sent.
+		e.PossiblyDelivered = e.QoS == 1
 	}
-	if s.unread != nil {
-		s.unread.await(&batch.routed)
+	isDuplicate := r.mayRepeat && s.queue.hadWill(e)
+	if s.place != nil {
+		s.place.delayAck(r)
+		isDuplicate = s.place.isDuplicate(batch, e, filter)
 	}
 	taken = true
-	if !s.isDuplicate(batch, e, filter) {
+	if !isDuplicate {
 		taken = s.take(batch, sub, e, filter)
 	} else if s.stores(e) || s.phase.Collects() {
-		batch.routed.storeFor(s)
+		r.storeFor(s)
 	}
 	if !taken && e.Share == "" {
-		batch.routed.awaitLossMark(s)
+		r.awaitLossMark(s)
 	}
-	if taken && e.Share != "" && batch.routed.groupsOnly {
-		batch.routed.taker = s
+	if taken && e.Share != "" && r.groupsOnly {
+		r.taker = s
 	}
-	if taken && e.Share != "" && batch.routed.origin != nil {
+	if taken && e.Share != "" && r.origin != nil {
 		// A refused message is not recorded, because the publisher sends it again.
 		s.b.cluster.RecordGroupDelivery(e.Msg, e.Share)
 	}
@@ -392,50 +396,19 @@ func (s *Session) admit(batch *Batch, e *core.Entry) (admitted, refused bool) {
 		if s.b.journalOf(s.clientID).KVWriter().OnlyAtLimit() {
 			reason = metrics.DropBacklogFull
 		}
-		s.b.drops.Refuse(metrics.DroppedEvent{
-			ClientID: s.clientID, TopicName: e.Msg.TopicName, QoS: e.QoS, Reason: reason,
-		})
+		s.b.drops.Refuse(s.dropOf(e, reason))
 		return false, true
 	case batch.takesFromEnded() || s.roomFor(batch, e):
 		return true, false
 	case e.Share != "":
 		batch.passOverFull(s, metrics.DropBrokerFull)
 	default:
-		s.recordDropAtLimit(e)
+		s.place.recordDropAtLimit(e)
 		s.noteDrop(e, metrics.DropBrokerFull)
 		batch.routed.awaitLossMark(s)
-		s.b.drops.DropFor(batch.dropCause, e.QoS > 0, metrics.DroppedEvent{
-			ClientID: s.clientID, TopicName: e.Msg.TopicName, QoS: e.QoS,
-			Reason: metrics.DropBrokerFull,
-		})
+		s.b.drops.DropFor(batch.dropCause, e.QoS > 0, s.dropOf(e, metrics.DropBrokerFull))
 	}
 	return false, false
-}
-
-// isDuplicate reports whether the session, or the member of the shared group, has already had the
-// message. Otherwise it records that it has now. It also sets the flags of e that depend on this.
-// The caller holds s.mu.
-func (s *Session) isDuplicate(batch *Batch, e *core.Entry, filter string) bool {
-	r := &batch.routed
-	if r.groupsOnly && (s.hasQueued(e) || s.b.cluster.isSurplus(e)) {
-		// this is a second copy: a node failed before it could report the result
-		return true
-	}
-	if r.mayRepeat && s.hadWill(e) {
-		return true
-	}
-	e.Redelivered = e.Share != "" && r.groupsOnly
-	if r.origin != nil && !s.recordFirstDelivery(batch, e, filter) {
-		s.recordDuplicate(e.Msg.ID)
-		return true
-	}
-	if r.target.IsSet() || r.possiblyDelivered {
-		// The failed node may have sent the message to the client without telling any other node.
-		// That is only possible at QoS 1, since QoS 2 messages are stored before they are sent.
-		e.PossiblyDelivered = e.QoS == 1
-	}
-	s.forgetSeen(batch.nano)
-	return !s.phase.Collects() && s.wasSeen(r, e, filter)
 }
 
 // take puts the message into the queue, or, depending on the phase, into a list of collected
@@ -443,13 +416,7 @@ func (s *Session) isDuplicate(batch *Batch, e *core.Entry, filter string) bool {
 func (s *Session) take(batch *Batch, sub *Subscription, e *core.Entry, filter string) (taken bool) {
 	r := &batch.routed
 	if s.phase.Collects() {
-		if r.isFromFailedNode() {
-			early := Collected{Entry: *e, filter: filter, isChecked: !s.areRightsOutdated()}
-			extras := s.ensureExtras()
-			extras.Early = append(extras.Early, early)
-		} else {
-			s.collect(*e, filter, r.origin)
-		}
+		s.place.collectRouted(r, e, filter)
 		r.storeFor(s) // during a failover, the journal waits until it is complete
 		return true
 	}
@@ -459,19 +426,17 @@ func (s *Session) take(batch *Batch, sub *Subscription, e *core.Entry, filter st
 	case batch.takesFromEnded() && !s.passesOver(batch, e.Msg):
 		s.queue.PushUnlimited(*e)
 	case s.queue.MayExceed(e.Msg, batch.nano):
-		if pressure := s.offerBeyond(e, batch.nano); pressure.Delay > 0 && r.QoS() > 0 {
+		if pressure := s.queue.offerBeyond(e, batch.nano); pressure.Delay > 0 && r.QoS() > 0 {
 			r.holdBack(sub, pressure, s.limits.WhenFull, true)
 		}
 	case e.Share != "" && s.passesOver(batch, e.Msg):
 		batch.passOverFull(s, metrics.DropQueueFull)
-		if s.own != nil && !s.own.IsUnused() || s.isProtected() {
-			batch.dropCause = health.OfQueue(s.clientID)
+		if s.system != nil && !s.system.isUnused() || s.isProtected() {
+			batch.dropCause = limits.CauseOfQueue(s.clientID)
 		}
 		return false
 	case s.dropsUnrefusable(r):
-		s.b.drops.Drop(metrics.DroppedEvent{
-			ClientID: s.clientID, TopicName: e.Msg.TopicName, Reason: metrics.DropQueueFull,
-		})
+		s.dropped(e.Msg.TopicName, 0, metrics.DropQueueFull)
 		return e.Share != "" // the group has had its turn
 	case r.QoS() == 0: // a publisher of QoS 0 waits for no acknowledgement that could be delayed
 		if !s.queue.Push(*e) {
@@ -488,9 +453,10 @@ func (s *Session) take(batch *Batch, sub *Subscription, e *core.Entry, filter st
 		if !taken {
 			return false
 		}
+		s.queue.noteSurplus()
 	}
 	if r.isFromFailedNode() {
-		s.markSeen(e, filter)
+		s.place.markSeen(e, filter)
 	}
 	if s.stores(e) {
 		r.storeFor(s)
@@ -501,7 +467,7 @@ func (s *Session) take(batch *Batch, sub *Subscription, e *core.Entry, filter st
 		s.holdLast(batch.nano)
 	}
 	if s.queue.DropsUnsent() {
-		s.sendQueued(batch.nano)
+		s.sendNow(batch.nano)
 	}
 	s.sendQueuedSoon(batch)
 	return true

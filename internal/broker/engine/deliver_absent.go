@@ -13,10 +13,10 @@ import (
 	"github.com/shoalmq/shoal/internal/base/chunks"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/broker/health"
-	"github.com/shoalmq/shoal/internal/broker/reserved"
-	"github.com/shoalmq/shoal/internal/broker/rights"
-	"github.com/shoalmq/shoal/internal/state/broadcast"
+	"github.com/shoalmq/shoal/internal/broker/access"
+	"github.com/shoalmq/shoal/internal/broker/limits"
+	"github.com/shoalmq/shoal/internal/state/fanout"
+	"github.com/shoalmq/shoal/internal/state/naming"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -64,7 +64,7 @@ func (batch *Batch) matchAll() (others bool) {
 	return true
 }
 
-// passesAbsentOver takes care of a message for many absent clients without visiting them, and
+// passesAbsentOver takes care of a message for many offline clients without visiting them, and
 // reports whether it has. adopted is the result of adoptionFor.
 func (batch *Batch) passesAbsentOver(adopted <-chan struct{}) bool {
 	b, r := batch.b, &batch.routed
@@ -77,7 +77,7 @@ func (batch *Batch) passesAbsentOver(adopted <-chan struct{}) bool {
 	switch {
 	case !isQueued && len(pairs) >= mostVisited:
 		if r.isDroppedOffline() {
-			b.loseRouted(r, metrics.DropOffline, health.Cause{})
+			b.loseRouted(r, metrics.DropOffline, limits.Cause{})
 		}
 	case isQueued && (adopted != nil || b.belongsInList(pairs, r.packet.TopicName, r.QoS())) &&
 		batch.mayDefer():
@@ -92,14 +92,14 @@ func (batch *Batch) passesAbsentOver(adopted <-chan struct{}) bool {
 // so if many sessions would queue the message, or if one would first copy many broadcasts.
 func (b *Broker) belongsInList(pairs []chunks.Pair, topic string, qos packets.QoS) bool {
 	queues, spares := 0, false
-	areFew := len(pairs) < broadcast.ManyRecipients
+	areFew := len(pairs) < fanout.ManyRecipients
 	for _, p := range pairs[:min(len(pairs), mostVisited)] {
 		if b.mayQueue(topic, qos, packets.QoS(p.Value[0])) {
 			queues++
 			spares = spares || areFew && b.sparesCopies(p.Member, topic)
 		}
 	}
-	return len(pairs) >= mostVisited || queues >= broadcast.ManyRecipients || spares ||
+	return len(pairs) >= mostVisited || queues >= fanout.ManyRecipients || spares ||
 		queues > 0 && b.sleepsAtOnce()
 }
 
@@ -108,7 +108,7 @@ func (b *Broker) belongsInList(pairs []chunks.Pair, topic string, qos packets.Qo
 func (b *Broker) sparesCopies(clientID, topic string) (spares bool) {
 	q := &b.broadcasts
 	position := b.sessions.positionOf(clientID).lastBroadcast
-	if position > q.last.Load() || q.last.Load()-position < manyMissed || !b.storesBroadcasts() {
+	if position > q.last.Load() || q.last.Load()-position < manyMissed || !b.StoresBroadcasts() {
 		return false
 	}
 	q.mu.RLock()
@@ -131,10 +131,10 @@ func (b *Broker) isForManyAbsent(m *core.Message) bool {
 	return b.belongsInList(pairs, m.TopicName, m.QoS)
 }
 
-// isDroppedOffline reports whether it counts as a drop that an absent client does not get the
+// isDroppedOffline reports whether it counts as a drop that an offline client does not get the
 // message.
 func (r *Routed) isDroppedOffline() bool {
-	return !reserved.IsServerTopic(r.packet.TopicName) && !r.target.IsSet() && !r.seen
+	return !naming.IsServerTopic(r.packet.TopicName) && !r.target.IsSet() && !r.seen
 }
 
 // wakeFor adds the subscriptions of one session to batch.woken. A message that the session would
@@ -160,13 +160,13 @@ func (batch *Batch) wakeFor(pairs []chunks.Pair) {
 				batch.woken = append(batch.woken, sub)
 			}
 		}
-		if s.unread != nil {
-			b.cluster.node.Hurry(s.unread)
+		if u := s.place.Unread(); u != nil {
+			b.cluster.node.Hurry(u)
 		}
 	})
 }
 
-// mayQueue reports whether a message may wait for the subscription of an absent client.
+// mayQueue reports whether a message may wait for the subscription of an offline client.
 func (b *Broker) mayQueue(topic string, published, subscribed packets.QoS) bool {
 	return b.cfg.Compatibility.outgoing(subscribed, published) > 0 || b.queuesQoS0(topic)
 }
@@ -183,7 +183,7 @@ func (batch *Batch) queuesForAbsent(counts func(clientID string) bool) (queues b
 }
 
 // isGranted is Session.isGranted for a subscription in Sessions.absent. It wakes nobody.
-func (r *Sessions) isGranted(p chunks.Pair, m rights.Message) (granted bool) {
+func (r *Sessions) isGranted(p chunks.Pair, m access.GrantedMessage) (granted bool) {
 	r.mu.RLock()
 	s, refs := r.live[p.Member], r.references[p.Member]
 	granted = refs == nil || refs.restrictions.Of(p.Filter).Allows(m.Topic)
@@ -194,7 +194,8 @@ func (r *Sessions) isGranted(p chunks.Pair, m rights.Message) (granted bool) {
 	return granted
 }
 
-// sleepsUnrestricted reports whether a session sleeps, and may read all that it has subscribed to.
+// sleepsUnrestricted reports whether a session hibernates, and may read all that it has subscribed
+// to.
 func (r *Sessions) sleepsUnrestricted(id string) bool {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
@@ -203,24 +204,24 @@ func (r *Sessions) sleepsUnrestricted(id string) bool {
 }
 
 // loss is a message that the matching sessions in Sessions.absent do not get, as far as they lie
-// before its number in the list of broadcasts.
+// before its number in the fan-out log.
 type loss struct {
 	number uint64
-	why    health.Cause
+	why    limits.Cause
 	event  metrics.DroppedEvent
 }
 
 // lose has countLosses report a broadcast that has left the list.
-func (b *Broker) lose(bc *broadcast.Broadcast, reason metrics.DropReason, why health.Cause) {
+func (b *Broker) lose(bc *fanout.Broadcast, reason metrics.DropReason, why limits.Cause) {
 	b.broadcasts.lost.Add(loss{bc.Number, why, metrics.DroppedEvent{
 		TopicName: strings.Clone(bc.Msg.TopicName), QoS: bc.Msg.QoS, Reason: reason,
 	}})
 }
 
 // loseRouted is lose for a message that does not enter the list.
-func (b *Broker) loseRouted(r *Routed, reason metrics.DropReason, why health.Cause) {
-	key := broadcast.Key{Number: b.broadcasts.last.Load() + 1}
-	b.lose(&broadcast.Broadcast{Key: key, Msg: r.Message()}, reason, why)
+func (b *Broker) loseRouted(r *Routed, reason metrics.DropReason, why limits.Cause) {
+	key := fanout.Key{Number: b.broadcasts.last.Load() + 1}
+	b.lose(&fanout.Broadcast{Key: key, Msg: r.Message()}, reason, why)
 }
 
 // namedLosses is how many drops of one round are reported with their ClientIDs. The others are only

@@ -10,17 +10,16 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/broker/listlimit"
-	"github.com/shoalmq/shoal/internal/state/broadcast"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/state/dedup"
+	"github.com/shoalmq/shoal/internal/state/fanout"
 	"github.com/shoalmq/shoal/internal/state/fsm"
-	"github.com/shoalmq/shoal/internal/state/sequence"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 )
 
 // Routing does not give a message to many subscriptions in Sessions.absent. It adds the message to
-// a list, which package broadcast describes, and the sessions take it when they wake
+// a list, which package fanout describes, and the sessions take it when they wake
 // (session_broadcast.go). The broadcast is open until its publisher can be answered:
 //
 //   - Where the list is stored, that takes one commit (store_broadcast.go).
@@ -38,17 +37,17 @@ type broadcasts struct {
 	// mu is held for reading while a session takes broadcasts or moves its subscriptions. It is
 	// taken after the lock of that session, and before Sessions.mu.
 	mu        sync.RWMutex
-	list      broadcast.List
+	list      fanout.Log
 	last      atomic.Uint64 // the position after all broadcasts so far
 	index     uint64        // the membership index of the last InheritBroadcasts
 	indexedAt time.Time     // when that was
-	open      map[*broadcast.Broadcast]*openBroadcast
-	budget    *listlimit.Budget
+	open      map[*fanout.Broadcast]*openBroadcast
+	budget    *limits.Fanout
 	room      syncx.Broadcast // the budget has more room
 
 	reviewed uint64 // the last number that passDenied has seen; only its goroutine uses it
 
-	// untold has the messages that the list has had no room for, until their sessions are marked.
+	// untold has the messages that the list has had no space for, until their sessions are marked.
 	untold []*openBroadcast
 	toTell *syncx.Batcher[*openBroadcast]
 
@@ -59,30 +58,30 @@ type broadcasts struct {
 	changed chan struct{} // wakes reviewBroadcasts
 	turn    chan struct{} // has an element during a portion
 	// Whoever has received the Pace has the turn in CatchUp.
-	pace chan *listlimit.Pace
+	pace chan *limits.FanoutPace
 	// unpositioned grows when a session in Sessions.absent has no stored position. positioned is
 	// its value before the last storePositions.
 	unpositioned, positioned atomic.Uint64
 }
 
-func (q *broadcasts) init(budget *listlimit.Budget) {
+func (q *broadcasts) init(budget *limits.Fanout) {
 	q.budget = budget
-	q.last.Store(broadcast.First)
-	q.open = make(map[*broadcast.Broadcast]*openBroadcast)
+	q.last.Store(fanout.First)
+	q.open = make(map[*fanout.Broadcast]*openBroadcast)
 	q.toStore = syncx.NewBatcher[*openBroadcast]()
 	q.toTell = syncx.NewBatcher[*openBroadcast]()
 	q.lost = syncx.NewBatcher[loss]()
 	q.toCheck = make(chan []string, 1)
 	q.changed = make(chan struct{}, 1)
 	q.turn = make(chan struct{}, 1)
-	q.pace = make(chan *listlimit.Pace, 1)
-	q.pace <- new(listlimit.Pace)
+	q.pace = make(chan *limits.FanoutPace, 1)
+	q.pace <- new(limits.FanoutPace)
 }
 
 // openBroadcast is a broadcast whose publisher has no answer yet.
 type openBroadcast struct {
-	*broadcast.Broadcast
-	sequence sequence.ID
+	*fanout.Broadcast
+	sequence core.SequenceID
 	wait     *ack.Pending
 	adopted  <-chan struct{} // see adoptionFor
 	evicted  func() bool
@@ -95,10 +94,10 @@ func (r *Routed) WasDeferred() bool { return r.wasDeferred }
 func (batch *Batch) mayDefer() bool {
 	b, r := batch.b, &batch.routed
 	if b.cluster == nil && (r.id.Origin <= storedWillOrigin ||
-		r.packet.QoS == 2 && !b.storesBroadcasts()) {
+		r.packet.QoS == 2 && !b.StoresBroadcasts()) {
 		return false // all its entries belong to one commit; see BeginExchange
 	}
-	return b.storesBroadcasts() || b.broadcasts.hasRoomToOpen()
+	return b.StoresBroadcasts() || b.broadcasts.hasRoomToOpen()
 }
 
 func (q *broadcasts) hasRoomToOpen() bool {
@@ -112,11 +111,11 @@ func (batch *Batch) deferForAbsent(adopted <-chan struct{}) {
 	b, r := batch.b, &batch.routed
 	q := &b.broadcasts
 	o := &openBroadcast{sequence: r.sequence, adopted: adopted, evicted: b.watchEviction()}
-	stores := b.storesBroadcasts()
+	stores := b.StoresBroadcasts()
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	batch.match() // a subscription may have moved since the last time
-	batch.recipients = max(batch.recipients, broadcast.ManyRecipients)
+	batch.recipients = max(batch.recipients, fanout.ManyRecipients)
 	if stores && adopted == nil && !b.admitBroadcast(r) {
 		return
 	}
@@ -148,10 +147,10 @@ func (batch *Batch) deferForAbsent(adopted <-chan struct{}) {
 
 // newBroadcast returns the next broadcast. The caller holds broadcasts.mu, so no session is taking
 // an earlier copy.
-func (b *Broker) newBroadcast(r *Routed) *broadcast.Broadcast {
+func (b *Broker) newBroadcast(r *Routed) *fanout.Broadcast {
 	q := &b.broadcasts
-	bc := &broadcast.Broadcast{
-		Key: broadcast.Key{Number: q.last.Add(1)}, Msg: r.Message(), Index: q.index,
+	bc := &fanout.Broadcast{
+		Key: fanout.Key{Number: q.last.Add(1)}, Msg: r.Message(), Index: q.index,
 		ReroutedAt: r.target.FailoverIndex, SentAt: r.target.SentAt,
 		FirstBatch: r.target.FirstBatch, Except: slices.Clone(r.target.SeenBy),
 		RightsEpoch: packets.Some(b.access.Epoch().Now()),
@@ -191,7 +190,7 @@ func (b *Broker) originalOf(m *core.Message) core.ID {
 
 // mayBeRepeated reports whether the exchange of a broadcast with its publisher is not over. The
 // caller holds broadcasts.mu.
-func (b *Broker) mayBeRepeated(bc *broadcast.Broadcast) bool {
+func (b *Broker) mayBeRepeated(bc *fanout.Broadcast) bool {
 	m := bc.Msg
 	return m.Origin != nil && (b.broadcasts.open[bc] != nil ||
 		b.cluster.State().Delivered.Has(m.Publisher, m.Origin, dedup.ListWith(m.ID)))
@@ -199,7 +198,7 @@ func (b *Broker) mayBeRepeated(bc *broadcast.Broadcast) bool {
 
 // giveToAll closes broadcasts that are not stored, when all their sessions have taken them.
 func (b *Broker) giveToAll(open ...*openBroadcast) {
-	var list []*broadcast.Broadcast
+	var list []*fanout.Broadcast
 	for _, o := range open {
 		b.awaitAdoption(o.adopted)
 		list = append(list, o.Broadcast)
@@ -232,11 +231,11 @@ func (b *Broker) closeBroadcast(o *openBroadcast, isStored bool) {
 	b.answerBroadcast(o, waits)
 }
 
-func (q *broadcasts) isOpen(bc *broadcast.Broadcast) bool { return q.open[bc] != nil }
+func (q *broadcasts) isOpen(bc *fanout.Broadcast) bool { return q.open[bc] != nil }
 
 // laggingClients returns the ClientIDs of the sessions that lie before one of some broadcasts, and
 // have a subscription that matches it.
-func (b *Broker) laggingClients(list []*broadcast.Broadcast) iter.Seq[string] {
+func (b *Broker) laggingClients(list []*fanout.Broadcast) iter.Seq[string] {
 	return func(yield func(string) bool) {
 		for filter, last := range b.lastByFilter(list) {
 			for p := range b.sessions.absent.Members(filter) {
@@ -250,7 +249,7 @@ func (b *Broker) laggingClients(list []*broadcast.Broadcast) iter.Seq[string] {
 
 // lastByFilter returns the filters in Sessions.absent that match some broadcasts, each with the
 // greatest number among those.
-func (b *Broker) lastByFilter(list []*broadcast.Broadcast) map[string]uint64 {
+func (b *Broker) lastByFilter(list []*fanout.Broadcast) map[string]uint64 {
 	last := make(map[string]uint64)
 	for topic, number := range lastByTopic(list) {
 		for _, filter := range b.sessions.absent.MatchingFilters(topic) {
@@ -260,7 +259,7 @@ func (b *Broker) lastByFilter(list []*broadcast.Broadcast) map[string]uint64 {
 	return last
 }
 
-func lastByTopic(list []*broadcast.Broadcast) map[string]uint64 {
+func lastByTopic(list []*fanout.Broadcast) map[string]uint64 {
 	last := make(map[string]uint64)
 	for _, bc := range list {
 		last[bc.Msg.TopicName] = max(last[bc.Msg.TopicName], bc.Number)
@@ -268,7 +267,7 @@ func lastByTopic(list []*broadcast.Broadcast) map[string]uint64 {
 	return last
 }
 
-// wakeInPortions lets sessions take their broadcasts up to a number, and fall asleep again.
+// wakeInPortions lets sessions take their broadcasts up to a number, and hibernate again.
 func (b *Broker) wakeInPortions(ids iter.Seq[string], last uint64) {
 	b.changeInPortions(ids, func(s *Session) int {
 		defer s.reviewPosition()
@@ -276,9 +275,8 @@ func (b *Broker) wakeInPortions(ids iter.Seq[string], last uint64) {
 	})
 }
 
-// changeInPortions wakes sessions, and lets them fall asleep again when the store has their
-// changes. change is called with the session's lock held, and returns how many entries it has
-// added.
+// changeInPortions wakes sessions, and lets them hibernate again when the store has their changes.
+// change is called with the session's lock held, and returns how many entries it has added.
 func (b *Broker) changeInPortions(ids iter.Seq[string], change func(*Session) int) {
 	next, stop := iter.Pull(ids)
 	defer stop()
@@ -309,9 +307,9 @@ func (b *Broker) wakePortion(next func() (string, bool), change func(*Session) i
 	}
 	// The waits only set the pace. The acknowledgements have their own.
 	for _, s := range portion {
-		_ = s.AwaitRead(b.life)
+		_ = s.place.AwaitRead(b.life)
 	}
-	if len(portion) > 0 && b.journal != nil {
+	if len(portion) > 0 {
 		_ = b.FlushStore(b.life)
 	}
 	for _, s := range portion {

@@ -6,8 +6,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/broker/checks"
-	"github.com/shoalmq/shoal/internal/broker/qos0"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	core "github.com/shoalmq/shoal/internal/state/session"
 )
 
@@ -18,8 +17,8 @@ import (
 // delays the messages of this client only. The publisher's goroutine does nothing but put the
 // message into the session.
 //
-// Messages of QoS 1 and 2 wait in the session's queue; see core.Conn.Intercept. Messages of QoS 0,
-// which have no queue, wait here.
+// QoS 1 and 2 messages wait in the session's queue; see core.Conn.Intercept. QoS 0 messages, which
+// have no queue, wait here.
 
 // deliveryCheck is the state of these two checks for one connection. It is guarded by the session's
 // lock.
@@ -32,7 +31,7 @@ type deliveryCheck struct {
 	// checking and intercepting are set while a goroutine checks the authorization or calls
 	// interceptors.
 	checking, intercepting bool
-	deferred               qos0.Deferred
+	deferred               core.QoS0Deferred
 }
 
 const (
@@ -42,15 +41,15 @@ const (
 	interceptBudget = time.Millisecond
 )
 
-// sendsAtOnce reports whether a message of QoS 0 can be sent without any check. The caller holds
-// the session's lock.
+// sendsAtOnce reports whether a QoS 0 message can be sent without any check. The caller holds the
+// session's lock.
 func (c *Conn) sendsAtOnce(now int64) bool {
 	return c.b.hooks.InterceptDeliver == nil && len(c.check.deferred.All()) == 0 &&
 		c.isAuthorized(now)
 }
 
-// deferQoS0 keeps a message of QoS 0 until it may be sent. It returns false if too many are
-// waiting. The caller holds the session's lock.
+// deferQoS0 keeps a QoS 0 message until it may be sent. It returns false if too many are waiting.
+// The caller holds the session's lock.
 func (c *Conn) deferQoS0(e core.Entry, now int64) bool {
 	c.mu.Lock()
 	full := !c.hasRoomForQoS0(c.unsentBytes() + c.check.deferred.Bytes())
@@ -106,7 +105,7 @@ func (c *Conn) runInterceptors() {
 		c.sendIntercepted(list[:len(allowed)], deferred, allowed)
 		if errs.IsTemporary(err) {
 			c.Flush()
-			if !syncx.Sleep(c.context(), checks.RetryInterval) {
+			if !syncx.Sleep(c.context(), access.CheckRetryInterval) {
 				return // the next connection asks again
 			}
 		}
@@ -117,8 +116,8 @@ func (c *Conn) runInterceptors() {
 // must return. The first n are those of deferQoS0, and the others are from the session's queue.
 func (c *Conn) nextToIntercept(list []core.Entry) (_ []core.Entry, n int) {
 	s := c.s
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.lock()
+	defer s.unlock()
 	check := &c.check
 	c.mu.Lock()
 	writes := !c.broken
@@ -137,8 +136,8 @@ func (c *Conn) nextToIntercept(list []core.Entry) (_ []core.Entry, n int) {
 // nextToIntercept.
 func (c *Conn) sendIntercepted(list []core.Entry, deferred int, allowed []bool) {
 	s := c.s
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.lock()
+	defer s.unlock()
 	if s.conn != c {
 		return // messages that remain in the queue are checked again on the next connection
 	}
@@ -156,7 +155,7 @@ func (c *Conn) sendIntercepted(list []core.Entry, deferred int, allowed []bool) 
 			s.sendQoS0(c, e, now)
 		}
 	}
-	s.sendQueued(now)
+	s.mark(dueSend)
 }
 
 // sendQoS0 puts a message that the client may get into the outbox. The caller holds the session's
@@ -185,14 +184,12 @@ func (b *Broker) askInterceptors(clientID string, m Message) error {
 // the message is allowed.
 func (b *Broker) dropIfRefused(clientID string, m *Message, err error) (allowed bool) {
 	if err != nil {
-		b.drops.Drop(metrics.DroppedEvent{
-			ClientID: clientID, TopicName: m.TopicName, QoS: m.QoS, Reason: metrics.DropIntercepted,
-		})
+		b.drops.Drop(m.dropped(clientID, metrics.DropIntercepted))
 	}
 	return err == nil
 }
 
-// intercept reports whether a subscription of the program without a session may get a message.
+// intercept reports whether a subscription of the application without a session may get a message.
 func (b *Broker) intercept(m Message) bool {
 	return b.dropIfRefused("", &m, b.askInterceptors("", m))
 }

@@ -9,17 +9,14 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/access"
-	"github.com/shoalmq/shoal/internal/broker/checks"
-	"github.com/shoalmq/shoal/internal/broker/reserved"
-	"github.com/shoalmq/shoal/internal/broker/rights"
-	"github.com/shoalmq/shoal/internal/broker/tenancy"
+	"github.com/shoalmq/shoal/internal/state/naming"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 )
 
 // shoal.Broker.Send gives a message to one client without routing it. It puts only a few into the
 // session's queue, and waits until those have been sent. So a slow client costs no memory, and its
-// queue keeps room for the messages of its subscriptions.
+// queue keeps space for the messages of its subscriptions.
 //
 // The client gets such a message only if the Authorizer would let it subscribe to the topic. Once a
 // message is in the queue, the gate decides about it; see auth_gate.go.
@@ -28,13 +25,13 @@ import (
 const directAhead = 256
 
 // directRights decides about messages that are not routed. It has the Authorizer's answers, which
-// are valid for one check of a connection's rights.
+// are valid for one check of a connection's permissions.
 type directRights struct {
-	grants  *rights.Grants
+	grants  *access.Grants
 	checked rightsCheck
 }
 
-// rightsCheck identifies a check of a connection's rights.
+// rightsCheck identifies a check of a connection's permissions.
 type rightsCheck struct {
 	c     *Conn
 	epoch uint32
@@ -42,7 +39,7 @@ type rightsCheck struct {
 	until int64
 }
 
-// refresh reports whether the rights of a connection are checked. If not, it begins the check,
+// refresh reports whether the permissions of a connection are checked. If not, it starts the check,
 // whose end wakes sessionExtras.room. The caller holds the session's lock.
 func (d *directRights) refresh(c *Conn) bool {
 	if !c.isAuthorized(c.b.Nano()) {
@@ -61,13 +58,13 @@ func (d *directRights) ask(ctx context.Context, asked questions) error {
 	answers, answered := d.checked.c.askAbout(ctx, asked)
 	d.grants.Remember(answers)
 	if !answered {
-		syncx.Sleep(ctx, checks.RetryInterval)
+		syncx.Sleep(ctx, access.CheckRetryInterval)
 	}
 	return ctx.Err()
 }
 
 // hasRoomForDirect reports whether a message that is not routed fits into half of the queue. The
-// empty queue of a connected client always has room. The caller holds s.mu.
+// empty queue of a connected client always has space. The caller holds s.mu.
 func (s *Session) hasRoomForDirect(m *core.Message) bool {
 	s.expireDue()
 	size, limit := s.queueSize(), s.queueLimit()
@@ -95,16 +92,16 @@ func (s *Session) pushDirect(e *core.Entry, now int64) uint64 {
 
 // NewDirectMessage checks a message for SendDirect.
 func (b *Broker) NewDirectMessage(ctx context.Context, m *Message) (*core.Message, error) {
-	if m.QoS > 1 || isReserved(m.TopicName) {
+	if m.QoS > 1 || naming.IsReserved(m.TopicName) {
 		return nil, fmt.Errorf("%w: a message for one client needs QoS 0 or 1, and a topic that "+
-			"does not begin with %s", errs.ErrInvalidArgument, ReservedPrefix)
+			"does not start with %s", errs.ErrInvalidArgument, ReservedPrefix)
 	}
 	if err := b.checkPublishable(ctx, "", m); err != nil {
 		return nil, err
 	}
 	p := publishOf(m)
 	b.limits.LimitExpiry(&p)
-	return core.NewMessage(&p, "", b.Nano()), nil
+	return core.NewMessage(&p, b.Nano()), nil
 }
 
 // directSend is one call of SendDirect.
@@ -115,10 +112,10 @@ type directSend struct {
 	rights directRights
 }
 
-// SendDirect gives one message to the client, and returns when a message of QoS 1 is stored.
+// SendDirect gives one message to the client, and returns when a QoS 1 message is stored.
 func (s *Session) SendDirect(ctx context.Context, m *core.Message) error {
 	switch {
-	case s.own != nil:
+	case s.system != nil:
 		return errProgramSession
 	case m.QoS > 0 && s.checkPersistent() && s.b.isStoreFailing(s.clientID):
 		return errCannotStore
@@ -135,7 +132,7 @@ func (s *Session) SendDirect(ctx context.Context, m *core.Message) error {
 	if err := d.run(ctx); err != nil || m.QoS == 0 {
 		return err
 	}
-	return s.commitChange(ctx)
+	return s.AwaitStored(ctx)
 }
 
 // run returns when the message is in the queue.
@@ -165,12 +162,9 @@ func (d *directSend) run(ctx context.Context) error {
 func (d *directSend) try() (room <-chan struct{}, asked questions, err error) {
 	s := d.s
 	lacksRoom := s.b.backlog.LacksRoom(d.e.Msg.Size())
-	s.mu.Lock()
+	s.lock()
+	defer s.unlock()
 	c := s.conn
-	if c != nil {
-		defer c.Flush()
-	}
-	defer s.mu.Unlock()
 	if err := s.checkDirect(&d.e); err != nil {
 		return nil, nil, err
 	}
@@ -192,9 +186,8 @@ func (d *directSend) try() (room <-chan struct{}, asked questions, err error) {
 			return s.ensureExtras().room.Next(), nil, nil
 		}
 	}
-	now := s.b.Nano()
-	s.pushDirect(&d.e, now)
-	s.sendQueued(now)
+	s.pushDirect(&d.e, s.b.Nano())
+	s.mark(dueSend)
 	return nil, nil, nil
 }
 
@@ -202,13 +195,13 @@ func (d *directSend) try() (room <-chan struct{}, asked questions, err error) {
 // s.mu.
 func (s *Session) checkDirect(e *core.Entry) error {
 	topic := e.Msg.TopicName
-	tenant, _ := tenancy.Split(s.clientID)
-	prefix := cmp.Or(s.connFacts().Mount, tenancy.Prefix(tenant))
+	tenant, _ := naming.SplitTenant(s.clientID)
+	prefix := cmp.Or(s.connFacts().Mount, naming.TenantPrefix(tenant))
 	switch {
 	case !s.isValid():
 		return ErrSessionBusy
-	case !strings.HasPrefix(topic, prefix) || reserved.IsForeign(topic, s.clientID):
-		return fmt.Errorf("%w: the topic %.200q is not one of the client %.200q: a topic must begin "+
+	case !strings.HasPrefix(topic, prefix) || naming.IsForeign(topic, s.clientID):
+		return fmt.Errorf("%w: the topic %.200q is not one of the client %.200q: a topic must start "+
 			"with the client's TenantPrefix and mount point, which are %q", errs.ErrInvalidArgument,
 			topic, s.clientID, prefix)
 	case s.queue.IsTooLarge(e, s.b.Nano()):
@@ -220,8 +213,8 @@ func (s *Session) checkDirect(e *core.Entry) error {
 	return nil
 }
 
-// queueForAbsent is SendDirect for a client that is away. The gate checks its rights when it
-// returns. The caller holds s.mu.
+// queueForAbsent is SendDirect for a client that is offline. The gate checks its permissions when
+// it returns. The caller holds s.mu.
 func (s *Session) queueForAbsent(e *core.Entry, lacksRoom bool) error {
 	switch err := s.mayChange(); {
 	case err != nil:

@@ -25,6 +25,8 @@ func (c *Conn) handlePubRec(batch *Batch, id uint16, code packets.ReasonCode) {
 			c.mu.Lock()
 			defer c.mu.Unlock()
 			c.s.queue.PubRec(&c.out, id, code)
+			c.followingAcks(packets.TypePubRec,
+				func(id uint16) { c.s.queue.PubRec(&c.out, id, packets.Success) })
 			return
 		}
 		held := outbox.Buffer{Pool: &c.b.pool}
@@ -78,9 +80,9 @@ func (c *Conn) awaitResumed(rel *PendingPubRel) {
 			return
 		}
 		time.AfterFunc(pubRelRetryInterval, func() {
-			c.s.mu.Lock()
+			c.s.lock()
 			current := c.s.serves(c)
-			c.s.mu.Unlock()
+			c.s.unlock()
 			if current {
 				c.awaitResumed(rel)
 			}
@@ -101,7 +103,7 @@ func (s *Session) sendPubRel(c *Conn, rel *PendingPubRel, code packets.ReasonCod
 		c.kick(closeReason{code: code})
 		return
 	}
-	s.mu.Lock()
+	s.lock()
 	current := s.serves(c)
 	if current {
 		c.mu.Lock()
@@ -109,7 +111,7 @@ func (s *Session) sendPubRel(c *Conn, rel *PendingPubRel, code packets.ReasonCod
 		c.releasePubRels()
 		c.mu.Unlock()
 	}
-	s.mu.Unlock()
+	s.unlock()
 	if current {
 		c.Flush()
 		c.wakeReader()

@@ -7,9 +7,8 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
-	"github.com/shoalmq/shoal/internal/broker/rights"
-	"github.com/shoalmq/shoal/internal/broker/streamname"
-	"github.com/shoalmq/shoal/internal/state/cursor"
+	"github.com/shoalmq/shoal/internal/broker/access"
+	"github.com/shoalmq/shoal/internal/state/naming"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -17,7 +16,7 @@ import (
 // A reader of a stream is a subscription with a cursor, to whose filter nobody publishes. While its
 // client is connected, package streams reads from the position of the cursor, and gives the
 // messages to a StreamReader. That adds a message to the queue only when it can be sent at once. So
-// rights and age are decided when a message leaves, and the queue has only what is in flight.
+// permissions and age are decided when a message leaves, and the queue has only what is in flight.
 
 // The errors of a StreamReader.
 var (
@@ -27,7 +26,7 @@ var (
 )
 
 // cursor returns nil unless the subscription has a position.
-func (sub *Subscription) cursor() *cursor.Cursor {
+func (sub *Subscription) cursor() *core.Cursor {
 	if sub == nil || sub.subscriptionExtras == nil {
 		return nil
 	}
@@ -36,30 +35,30 @@ func (sub *Subscription) cursor() *cursor.Cursor {
 
 // mayHaveCursor reports whether a filter reads a stream, or is one of the broker's own.
 func mayHaveCursor(filter string) bool {
-	_, readsStream := streamname.Parse(filter)
-	return readsStream || isReserved(filter)
+	_, readsStream := naming.ParseStreamFilter(filter)
+	return readsStream || naming.IsReserved(filter)
 }
 
 // setCursor needs the lock of the session, if the subscription has one. c may be nil.
-func (sub *Subscription) setCursor(c *cursor.Cursor) {
+func (sub *Subscription) setCursor(c *core.Cursor) {
 	if sub.subscriptionExtras != nil {
 		sub.position = c
 	}
 }
 
 // Cursor returns a copy of the cursor of a subscription, or nil.
-func (s *Session) Cursor(filter string) *cursor.Cursor {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (s *Session) Cursor(filter string) *core.Cursor {
+	s.lock()
+	defer s.unlock()
 	return s.subs.Get(filter).cursor().Clone()
 }
 
 // PutCursor replaces the cursor of a subscription. If wanted is set, the cursor is replaced only if
 // wanted(current) is true; current may be nil. The next commit stores the cursor; see AwaitStored.
-func (s *Session) PutCursor(filter string, c *cursor.Cursor, wanted func(*cursor.Cursor) bool,
+func (s *Session) PutCursor(filter string, c *core.Cursor, wanted func(*core.Cursor) bool,
 ) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.lock()
+	defer s.unlock()
 	sub := s.subs.Get(filter)
 	if err := s.mayChange(); err != nil {
 		return err
@@ -75,16 +74,13 @@ func (s *Session) PutCursor(filter string, c *cursor.Cursor, wanted func(*cursor
 	return nil
 }
 
-// AwaitStored returns when the changes of the session so far are stored.
-func (s *Session) AwaitStored(ctx context.Context) error { return s.commitChange(ctx) }
-
 // PrepareCursor gives a cursor to the subscription about which the interceptors are being asked.
-func (s *Session) PrepareCursor(c *cursor.Cursor) {
+func (s *Session) PrepareCursor(c *core.Cursor) {
 	s.Visit(func() { s.ensureExtras().prepared = c })
 }
 
 // takePrepared returns the argument of PrepareCursor once, and otherwise nil.
-func (s *Session) takePrepared() (c *cursor.Cursor) {
+func (s *Session) takePrepared() (c *core.Cursor) {
 	s.Visit(func() {
 		if s.extras != nil {
 			c, s.extras.prepared = s.extras.prepared, nil
@@ -101,7 +97,7 @@ func (s *Session) storeCursor(sub *Subscription) {
 
 // listReaders updates sessionExtras.readers. The caller holds s.mu.
 func (s *Session) listReaders() {
-	if s.own != nil || !s.b.own.HasStreams() {
+	if s.system != nil || !s.b.system.HasStreams() {
 		return
 	}
 	var readers []*Subscription
@@ -147,13 +143,12 @@ func (s *Session) streamEntryEnded(e *core.Entry, why core.Why) (isLost bool) {
 			sub.cursor().Rewind(e.Seq)
 		}
 	}
-	s.notifyReplays()
 	return isLost
 }
 
 // decideResend is the gate's decision about an entry from a stream. An entry that is denied is not
 // lost: its reader gets to that position again, and decides anew. The caller holds s.mu.
-func (s *Session) decideResend(grants *rights.Grants, e *core.Entry) core.Verdict {
+func (s *Session) decideResend(grants *access.Grants, e *core.Entry) core.Verdict {
 	for _, sub := range s.readExtras().readers {
 		sent, found := sub.cursor().Find(e.Seq)
 		if !found {
@@ -172,7 +167,7 @@ func (s *Session) decideResend(grants *rights.Grants, e *core.Entry) core.Verdic
 	return core.Denied
 }
 
-func (b *Broker) isTooOld(sent *cursor.Sent) bool {
+func (b *Broker) isTooOld(sent *core.CursorSent) bool {
 	return sent.Until != 0 && b.clock.Wall() >= sent.Until
 }
 
@@ -196,19 +191,19 @@ type StreamReader struct {
 // StreamMessage is a message for a StreamReader. Without a Msg, it only passes over some positions.
 type StreamMessage struct {
 	Msg *core.Message // it belongs to the session afterwards
-	cursor.Sent
+	core.CursorSent
 }
 
 // NewStreamReader returns the reader for the subscription with a filter. notice returns the notice
 // of a gap, in place of a message that cannot be sent. It is called with the session's lock held.
 func (s *Session) NewStreamReader(filter string, notice func(position, next uint64) StreamMessage,
 ) *StreamReader {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.lock()
+	defer s.unlock()
 	return &StreamReader{s: s, c: s.conn, filter: filter, notice: notice}
 }
 
-// Mount returns what the topics of the client begin with.
+// Mount returns what the topics of the client start with.
 func (d *StreamReader) Mount() string { return d.c.mount }
 
 // IsConnected reports whether the reader belongs to the client's present connection.
@@ -236,8 +231,8 @@ func (d *StreamReader) subscription() (*Subscription, error) {
 
 // Store has the cursor stored with the next commit, if it has moved.
 func (d *StreamReader) Store() {
-	d.s.mu.Lock()
-	defer d.s.mu.Unlock()
+	d.s.lock()
+	defer d.s.unlock()
 	if sub, err := d.subscription(); err == nil && sub.cursor().Position != d.stored {
 		d.stored = sub.cursor().Position
 		d.s.storeCursor(sub)
@@ -257,8 +252,8 @@ func (d *StreamReader) Next(ctx context.Context) (position uint64, err error) {
 	return position, err
 }
 
-// whenReady calls step with the session's lock held, whenever the rights are checked and the client
-// can take a message, until it is done. It asks the Authorizer the questions of step.
+// whenReady calls step with the session's lock held, whenever the permissions are checked and the
+// client can take a message, until it is done. It asks the Authorizer the questions of step.
 func (d *StreamReader) whenReady(ctx context.Context,
 	step func(sub *Subscription, room core.Size) (_ questions, done bool, _ error),
 ) error {
@@ -266,7 +261,7 @@ func (d *StreamReader) whenReady(ctx context.Context,
 	for {
 		var asked questions
 		var done bool
-		s.mu.Lock()
+		s.lock()
 		sub, err := d.subscription()
 		if err == nil && d.rights.refresh(d.c) && !s.restrictions.Suspends(d.filter) {
 			d.c.mu.Lock()
@@ -281,7 +276,7 @@ func (d *StreamReader) whenReady(ctx context.Context,
 		if !done {
 			changed = s.ensureExtras().room.Next()
 		}
-		s.mu.Unlock()
+		s.unlock()
 		if err != nil {
 			return err
 		}
@@ -318,9 +313,9 @@ func (d *StreamReader) Send(ctx context.Context, from uint64, list []StreamMessa
 			if n > 0 {
 				done += n
 				from = list[done-1].Next
-				d.s.sendQueued(d.s.b.Nano())
+				d.s.mark(dueSend)
 			}
-			isTooOld = done < len(list) && d.s.b.isTooOld(&list[done].Sent)
+			isTooOld = done < len(list) && d.s.b.isTooOld(&list[done].CursorSent)
 			return asked, n > 0 || isTooOld, nil
 		})
 	}
@@ -354,18 +349,15 @@ func (d *StreamReader) queue(sub *Subscription, room core.Size, list []StreamMes
 				}
 			}
 			return 0, asked
-		case verdict == core.Undecided, room.Len <= 0, room.Bytes <= 0, s.b.isTooOld(&m.Sent),
+		case verdict == core.Undecided, room.Len <= 0, room.Bytes <= 0, s.b.isTooOld(&m.CursorSent),
 			!s.hasRoomForDirect(m.Msg):
 			return i, nil
 		case !m.IsNotice && s.cannotSend(entryOf(m), now): // [MQTT-3.1.2-25]
-			s.b.drops.Drop(metrics.DroppedEvent{
-				ClientID: s.clientID, TopicName: m.Msg.TopicName, QoS: sub.qos,
-				Reason: metrics.DropTooLarge,
-			})
+			s.dropped(m.Msg.TopicName, sub.qos, metrics.DropTooLarge)
 			*m = d.notice(m.Next-1, m.Next)
 		}
 		m.Seq = s.pushDirect(entryOf(m), now)
-		sub.cursor().Add(m.Sent)
+		sub.cursor().Add(m.CursorSent)
 		room = core.Size{Len: room.Len - 1, Bytes: room.Bytes - m.Msg.Cost()}
 	}
 	return len(list), nil

@@ -24,8 +24,8 @@ func (b *Broker) Drain(ctx context.Context, rate int, undoable bool) error {
 // Redirectable reports whether the client could as well be connected to another node, and has been
 // connected here since before a time. lasting says that its session outlives the connection.
 func (s *Session) Redirectable(before time.Time) (ok, lasting bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.lock()
+	defer s.unlock()
 	return s.redirectable(before), s.expiry > 0
 }
 
@@ -39,8 +39,8 @@ func (s *Session) redirectable(before time.Time) bool {
 
 // Redirect closes the connection with Use another server, if the session is Redirectable.
 func (s *Session) Redirect(before time.Time, reason, reference string) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.lock()
+	defer s.unlock()
 	ok := s.redirectable(before)
 	if ok {
 		s.conn.kick(closeReason{

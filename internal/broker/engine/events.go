@@ -4,14 +4,14 @@ import (
 	"slices"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/broker/events"
+	"github.com/shoalmq/shoal/internal/broker/monitor"
 	core "github.com/shoalmq/shoal/internal/state/session"
 )
 
 // initEvents is called by New.
 func (b *Broker) initEvents() {
 	if len(b.hooks.RetainedChanged)+len(b.hooks.NodeChanged) > 0 {
-		b.events = events.NewQueue(&b.counters.EventsLost)
+		b.events = monitor.NewEventQueue(&b.counters.EventsLost)
 	}
 	if len(b.hooks.RetainedChanged) > 0 {
 		b.retainedStore.OnChange(b.retainedChanged)
@@ -51,7 +51,7 @@ func (cl *Cluster) MemberChanged(name string) {
 	})
 }
 
-// seenCluster is a Cluster as an events.Cluster.
+// seenCluster is a Cluster as an monitor.MemberSource.
 type seenCluster struct{ *Cluster }
 
 func (cl seenCluster) Members() []string { return cl.State().Members() }
@@ -89,15 +89,5 @@ func (c *Conn) observeAcknowledged(batch *Batch) {
 	m.Properties.SubscriptionIdentifiers = core.Identifiers(e.SubIDs)
 	for _, observe := range c.b.hooks.Acknowledged {
 		observe(c.info(), m, e.PacketID, e.Share)
-	}
-}
-
-// observePublished calls the WillObservers.
-func (w *Will) observePublished(m *Message) {
-	for _, observe := range w.b.hooks.WillPublished {
-		w.mu.Lock()
-		client := w.client
-		w.mu.Unlock()
-		w.b.guard.Call(func() { observe(client, *m) })
 	}
 }

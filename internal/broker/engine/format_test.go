@@ -12,14 +12,11 @@ import (
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/broker/access"
-	"github.com/shoalmq/shoal/internal/broker/backlog"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/reroute"
-	"github.com/shoalmq/shoal/internal/broker/rights"
-	"github.com/shoalmq/shoal/internal/state/broadcast"
-	"github.com/shoalmq/shoal/internal/state/cursor"
 	"github.com/shoalmq/shoal/internal/state/dedup"
+	"github.com/shoalmq/shoal/internal/state/fanout"
 	"github.com/shoalmq/shoal/internal/state/fsm"
-	"github.com/shoalmq/shoal/internal/state/sequence"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
 	"github.com/shoalmq/shoal/internal/store/sessionkv"
@@ -36,8 +33,8 @@ func TestFormat(t *testing.T) {
 			byte(ack.DurabilityFsync),
 		})
 		f.Text("requests about space", surveyRequest+", "+shortenRequest)
-		long := backlog.Queue{ClientID: "client", Bytes: 1001, OfflineFor: 1002}
-		survey := backlog.Survey{Long: []backlog.Queue{long}, Bytes: 1003, TakenBack: 1004}
+		long := limits.BacklogQueue{ClientID: "client", Bytes: 1001, OfflineFor: 1002}
+		survey := limits.BacklogSurvey{Long: []limits.BacklogQueue{long}, Bytes: 1003, TakenBack: 1004}
 		read, err := readSurvey(f.Bytes("long queues", appendSurvey(nil, survey)), "")
 		require.NoError(t, err)
 		require.Equal(t, survey, read)
@@ -89,24 +86,24 @@ func formatOfSession(t *testing.T, f *formattest.File) {
 	e := formattest.Entry()
 	s.expiry = 201
 	s.disconnectedAt = time.Unix(202, 0).UnixNano()
-	s.epoch = 203
+	s.place = &Place{s: s, epoch: 203}
 	s.creator.set(fsm.Creator{
 		Known: true, Name: "name", Tenant: "tenant",
 		Queue: fsm.QueueLimits{Messages: 204, Bytes: 205},
 	})
 	op := localMetaOp(t.Context(), s)
 	f.Op("session of a single broker", op.Space, op.Key, op.Value)
-	load("session in a shared store", s.MetaOp())
+	load("session in a shared store", s.place.MetaOp())
 	stored := load("position among the broadcasts", sessionkv.PositionOp(sessionkv.Space("client"), 224))
 	require.EqualValues(t, 224, codec.NewReader(stored[1:]).Uint())
 	// Package fsm has a sample of the value.
-	op = broadcastOp(&broadcast.Broadcast{Key: broadcast.Key{Number: 225}})
+	op = broadcastOp(&fanout.Broadcast{Key: fanout.Key{Number: 225}})
 	f.Text("key of a broadcast", op.Space+" "+string(op.Key))
 	load("state of an entry", sessionkv.StateOp("client", e))
 	load("entry", sessionkv.EntryOp("client", e))
 	require.Equal(t, *e, loader.Session.Entries[0])
 	require.Equal(t, s.creator.get(), loader.Session.Creator())
-	require.Equal(t, []any{s.expiry, int64(202), s.epoch},
+	require.Equal(t, []any{s.expiry, int64(202), s.place.epoch},
 		[]any{loader.Session.Expiry, loader.Session.DisconnectedAt, loader.Session.Epoch})
 	backlog := fsm.Backlog{LastPaged: 211, InDoubt: 212, Newer: 213, Older: 214, Since: 215}
 	paged := &core.Paged{From: 216, Through: 217, Size: core.Size{Len: 2, Bytes: 218}}
@@ -131,8 +128,8 @@ func formatOfSession(t *testing.T, f *formattest.File) {
 		"subscriptionExtras.place", "subscriptionExtras.position", "subscriptionExtras.groupFilter",
 		"Subscription.ended", "Subscription.retainedDedup",
 		"Subscription.ownRetained", "Subscription.retainedPending")
-	position := &cursor.Cursor{Position: 220, Data: []byte("data")}
-	position.Add(cursor.Sent{Seq: 221, Next: 222, Until: 223, IsNotice: true})
+	position := &core.Cursor{Position: 220, Data: []byte("data")}
+	position.Add(core.CursorSent{Seq: 221, Next: 222, Until: 223, IsNotice: true})
 	reader := newSubscription("$stream/name/#", 1, nil)
 	reader.retainHandling = 1
 	reader.setCursor(position)
@@ -148,7 +145,7 @@ func formatOfSession(t *testing.T, f *formattest.File) {
 
 	guarded := New(Config{Access: access.Funcs{Authorize: func(context.Context, access.Request) error { return nil }}})
 	suspended := &Subscription{filter: "f", s: &Session{b: guarded}}
-	suspended.s.restrictions = suspended.s.restrictions.With("f", rights.Suspension)
+	suspended.s.restrictions = suspended.s.restrictions.With("f", access.Suspension)
 	r := codec.NewReader(load("subscription, suspended", SubscriptionOp("client", suspended))[1:])
 	_, err := b.readSubscription("", r)
 	require.NoError(t, err)
@@ -165,12 +162,17 @@ func formatOfWill(t *testing.T, f *formattest.File) {
 		},
 	}
 	w.message.Properties.MessageExpiryInterval = packets.Some[uint32](303)
-	formattest.Full(t, &w.message, "Message.Publisher", "Message.Durability", "Message.needsSubscriber")
+	formattest.Full(t, &w.message, "Message.Publisher", "Message.Durability",
+		"Message.needsSubscriber", "Message.OnBehalfOf", "Message.User")
 	op := w.op(304)
 	f.Op("will of a single broker", op.Space, op.Key, op.Value)
 	read, err := New(Config{}).RestoreWill("", 0, f.Bytes("will", EncodeWill(w, NeverExpires)), 0)
 	require.NoError(t, err)
 	require.Equal(t, []any{w.message, w.delay, "user"}, []any{read.message, read.delay, read.client.Principal.Name})
+	w.message.User = "user"
+	read, err = New(Config{}).RestoreWill("", 0, f.Bytes("will of a user", EncodeWill(w, 1)), 0)
+	require.NoError(t, err)
+	require.Equal(t, w.message, read.message)
 }
 
 func formatOfForwarded(t *testing.T, f *formattest.File) {
@@ -193,13 +195,14 @@ func formatOfForwarded(t *testing.T, f *formattest.File) {
 			Properties: *m.Properties,
 		},
 		publisher: m.Publisher, id: m.ID, expires: m.Expires, origin: m.Origin,
-		sequence: sequence.ID{Number: 401}, durability: ack.DurabilityFsync, possiblyDelivered: true,
+		sequence: core.SequenceID{Number: 401}, durability: ack.DurabilityFsync, possiblyDelivered: true,
 		target:     reroute.Target{FailoverIndex: 402, SentAt: 403, FirstBatch: 404, SeenBy: []string{"a", "b"}},
 		groupsOnly: true, fromEnded: true, sequenceFailed: true,
 		arrived: formattest.Timed().ArrivedAt(),
-	}, "g1", "g2"), "Forwarded.shortened")
+	}, "g1", "g2"), "Forwarded.shortened", "Forwarded.user")
 	plain := &packets.Publish{TopicName: "topic"}
 	check("forwarded message, shortened expiry", &Routed{packet: plain, expires: 405, shortened: 406})
+	check("forwarded message, with a user", &Routed{packet: plain, user: "user"})
 	check("forwarded message, groups only", &Routed{packet: plain, groupsOnly: true})
 	check("forwarded message, from an ended session", &Routed{packet: plain, fromEnded: true})
 	check("forwarded message, possibly delivered", &Routed{packet: plain, possiblyDelivered: true})

@@ -5,10 +5,11 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/broker/health"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/sharing"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 )
@@ -60,7 +61,7 @@ func (b *Broker) join(sub *Subscription, old *Subscription) {
 		b.index.Add(g.filter, g)
 	}
 	g.members.Join(sub, placeOf(sub), placeOf(old), sub.asMember())
-	b.own.full.RenewReport()
+	b.system.full.RenewReport()
 }
 
 // leave removes a member.
@@ -75,14 +76,14 @@ func (b *Broker) leave(sub *Subscription) {
 		delete(b.groups.byName, g.name)
 		b.index.Remove(g.filter, g)
 	}
-	b.own.full.RenewReport()
+	b.system.full.RenewReport()
 }
 
 // refreshMember updates whether a member is connected, and whether it has stalled. The caller holds
 // the lock of its session.
 func (b *Broker) refreshMember(sub *Subscription) {
 	if g := b.groups.Get(sub.filter); g != nil && g.members.Refresh(placeOf(sub), sub.asMember()) {
-		b.own.full.RenewReport()
+		b.system.full.RenewReport()
 	}
 }
 
@@ -122,7 +123,7 @@ func (b *Broker) DeliverShared(batch *Batch, g *Group) bool {
 	batch.memberMoving = false
 	batch.metRefusing = false
 	batch.dropReason = ""
-	batch.dropCause = health.Cause{}
+	batch.dropCause = limits.Cause{}
 	batch.fullMembers = nil
 	first := g.pick(batch.routed.publisher)
 	if first == nil {
@@ -159,7 +160,7 @@ func (b *Broker) DeliverShared(batch *Batch, g *Group) bool {
 	return b.deliverToFull(batch, g, slices.Insert(others, 0, first))
 }
 
-// needsConnectedMember reports whether the message has QoS 0 for every member, so that no absent
+// needsConnectedMember reports whether the message has QoS 0 for every member, so that no offline
 // member queues it. It is false during a trace, which shows each member that the message passes.
 func (b *Broker) needsConnectedMember(batch *Batch) bool {
 	return b.cfg.Compatibility.outgoing(2, batch.routed.QoS()) == 0 && !b.tracer.On()
@@ -202,7 +203,7 @@ func (b *Broker) deliverMember(batch *Batch, m *Subscription, g *Group) bool {
 }
 
 // redeliverIfOffline redelivers the message that a member has just taken, if the member has
-// disconnected since it was chosen, unless another member had no room for the message.
+// disconnected since it was chosen, unless another member had no space for the message.
 //
 // A message that was redelivered before could come straight back: the node to which it goes may no
 // longer have a connected member, and relays it to this one again. So the redelivery waits for
@@ -233,7 +234,7 @@ func (b *Broker) DropForGroup(batch *Batch) {
 	if batch.dropReason != "" {
 		reason = batch.dropReason
 	}
-	var why health.Cause
+	var why limits.Cause
 	if reason == metrics.DropBrokerFull || reason == metrics.DropQueueFull {
 		why = batch.dropCause
 		batch.MarkFullMembers()
@@ -271,4 +272,37 @@ func (b *Broker) GroupMembers(name string) fsm.Members {
 		}
 	}
 	return m
+}
+
+// Nobody reads from a connection while its SUBSCRIBE or UNSUBSCRIBE waits for the cluster, so the
+// broker would not notice that the client has left. A QoS 2 message of a shared group that was sent
+// to it must not go to another member [MQTT-4.8.2-5], and would be lost if the session ends with
+// the connection. So these messages stay in the queue meanwhile.
+
+// maxReadTime is how long the reader gets after such a wait, to find the end of its connection.
+const maxReadTime = 100 * time.Millisecond
+
+// pauseGroups stops the QoS 2 messages of shared groups, if the session ends with the connection.
+// The reader calls it before it waits for the cluster, and resume afterwards.
+func (c *Conn) pauseGroups() (resume func()) {
+	s := c.s
+	s.lock()
+	defer s.unlock()
+	if c.b.cluster == nil || s.conn != c || s.expiry > 0 || s.shares == 0 {
+		return func() {}
+	}
+	s.queue.PauseGroups()
+	began := time.Now()
+	return func() { time.AfterFunc(min(time.Since(began), maxReadTime), c.resumeGroups) }
+}
+
+// resumeGroups ends one pause, and sends the messages that have waited.
+func (c *Conn) resumeGroups() {
+	s := c.s
+	s.lock()
+	defer s.unlock()
+	if s.conn == c {
+		s.queue.ResumeGroups()
+		s.mark(dueSend)
+	}
 }

@@ -4,21 +4,21 @@ import (
 	"slices"
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
-	"github.com/shoalmq/shoal/internal/broker/fullqueue"
+	"github.com/shoalmq/shoal/internal/broker/backpressure"
 	"github.com/shoalmq/shoal/internal/broker/limits"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 )
 
 // A shared group passes over the members whose queues are full. This file has what happens when
-// none has room.
+// none has space.
 //
 // The messages of a session that has ended have no other place, so a member takes them into its
-// headroom. They must not wait for room instead: their client gets no new session meanwhile, and it
-// may be the only one that would work for the group. Only beyond the headroom do they wait.
+// headroom. They must not wait for space instead: their client gets no new session meanwhile, and
+// it may be the only one that would work for the group. Only beyond the headroom do they wait.
 //
 // A member that refuses publishers takes a message into its headroom too, once no node has a member
-// with room. That message was accepted before its publisher's node knew of the full queues.
+// with space. That message was accepted before its publisher's node knew of the full queues.
 
 // deliverToFull is the end of DeliverShared, after none of the members has taken the message.
 func (b *Broker) deliverToFull(batch *Batch, g *Group, members []*Subscription) bool {
@@ -40,7 +40,8 @@ func (b *Broker) deliverToFull(batch *Batch, g *Group, members []*Subscription) 
 	case !batch.metRefusing:
 		return false
 	}
-	elsewhere := b.askGroupElsewhere(g.name, fullqueue.Message{Message: batch.routed.forRights()})
+	elsewhere := b.askGroupElsewhere(g.name,
+		backpressure.Message{GrantedMessage: batch.routed.forRights()})
 	return (batch.routed.lastResort || !elsewhere.HasRoom) && try(&batch.useHeadroom)
 }
 
@@ -50,8 +51,8 @@ func (batch *Batch) foundNoRoom() bool {
 		(batch.dropReason == metrics.DropQueueFull || batch.dropReason == metrics.DropBrokerFull)
 }
 
-// RefuseIfNoRoom refuses a redelivery for which DeliverShared has found no room, so that its sender
-// keeps the message. It reports whether it has done so.
+// RefuseIfNoRoom refuses a redelivery for which DeliverShared has found no space, so that its
+// sender keeps the message. It reports whether it has done so.
 func (batch *Batch) RefuseIfNoRoom() bool {
 	if !batch.foundNoRoom() {
 		return false

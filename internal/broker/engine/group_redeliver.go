@@ -7,8 +7,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/broker/health"
-	"github.com/shoalmq/shoal/internal/broker/phase"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/sweeps"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/state/fsm"
@@ -21,7 +20,7 @@ import (
 // acknowledged it (guarantee 7). If the member disconnects, or its session ends, the message is
 // redelivered: another member gets it first, and only when that one has accepted it does the first
 // session drop it. So a crash in between loses nothing, but both members may get a QoS 1 message.
-// For QoS 2, see group_lock.go.
+// For QoS 2, see place_lock.go.
 
 // redeliverGroups redelivers the messages of shared groups that a disconnected client has not
 // acknowledged, to members that are online. A message that nobody else can take stays in the
@@ -40,22 +39,22 @@ func (s *Session) redeliverGroups() {
 
 // redeliverReplicated is redeliverGroups without waiting. It reports whether messages have to wait.
 func (s *Session) redeliverReplicated() (waits bool) {
-	s.mu.Lock()
+	s.lock()
 	// The session may have left a group since it got messages from it.
-	if s.queue.Len() == 0 || s.phase != phase.Owned || s.conn != nil || !s.mayRedeliver() {
-		s.mu.Unlock()
+	if s.queue.Len() == 0 || s.phase != PhaseOwned || s.conn != nil || !s.mayRedeliver() {
+		s.unlock()
 		return false
 	}
-	if s.holdsUpMove() {
-		s.mu.Unlock()
+	if s.place.holdsUpMove() {
+		s.unlock()
 		return true
 	}
 	if s.hasPagedForOthers() {
-		s.startSweep(&sweeps.Sweep{
+		s.queue.startSweep(&sweeps.Sweep{
 			Kind: sweeps.ForGroups, Done: s.redeliverTail,
 			Tail: fsm.Range{From: s.queue.Paged().Through + 1, Through: s.queue.Last()},
 			Wanted: func() bool {
-				return s.phase == phase.Owned && s.conn == nil && s.mayRedeliver() &&
+				return s.phase == PhaseOwned && s.conn == nil && s.mayRedeliver() &&
 					s.hasPagedForOthers()
 			},
 			Decide: sweeps.If(func(e *core.Entry) bool { // all nodes know the paged entries
@@ -64,16 +63,9 @@ func (s *Session) redeliverReplicated() (waits bool) {
 		})
 	}
 	reserved, waits := s.reserveForOthers()
-	s.mu.Unlock()
+	s.unlock()
 	s.redeliver(reserved, s.b.watchEviction())
 	return waits
-}
-
-// holdsUpMove reports whether another node waits until the session is quiescent. No redelivery may
-// begin then: messages that no other member takes come back, so some would always be on their way.
-// The caller holds s.mu.
-func (s *Session) holdsUpMove() bool {
-	return s.readExtras().offered != nil && s.readExtras().quiescent != nil && !s.isQuiescent()
 }
 
 // redeliverTail redelivers the entries in memory when the sweep has ended. It reserves them at
@@ -105,10 +97,10 @@ func (s *Session) hasPagedForOthers() bool {
 // reserveForOthers reserves the entries of a disconnected client that other members can get now.
 // The caller holds s.mu.
 func (s *Session) reserveForOthers() (reserved []core.Entry, waits bool) {
-	if s.phase != phase.Owned || s.conn != nil {
+	if s.phase != PhaseOwned || s.conn != nil {
 		return nil, false
 	}
-	w := s.paging.sweepSet().Running(sweeps.ForGroups)
+	w := s.queue.sweepSet().Running(sweeps.ForGroups)
 	reserved = s.queue.Reserve(func(e *core.Entry) bool {
 		if e.Share == "" || !e.IsRedeliverable() || !s.b.othersOnline(e.Share) {
 			return false
@@ -125,12 +117,12 @@ func (s *Session) reserveForOthers() (reserved []core.Entry, waits bool) {
 // redeliver gives reserved entries to other members of their groups. evicted is the result of
 // watchEviction from before they were reserved.
 func (s *Session) redeliver(reserved []core.Entry, evicted func() bool) {
-	locked := s.mayBeLocked(reserved)
-	if len(locked) == 0 {
+	locked := mayBeLocked(reserved)
+	if len(locked) == 0 || s.place == nil {
 		s.redeliverUnlocked(reserved, evicted)
 		return
 	}
-	// The messages of QoS 2 stay in their order, and the others do not wait for them.
+	// The QoS 2 messages stay in their order, and the others do not wait for them.
 	var now, later []core.Entry
 	for _, e := range reserved {
 		if e.QoS == 2 {
@@ -139,7 +131,7 @@ func (s *Session) redeliver(reserved []core.Entry, evicted func() bool) {
 			now = append(now, e)
 		}
 	}
-	s.releaseLocks(locked, evicted, func() { s.redeliverUnlocked(later, evicted) })
+	s.place.releaseLocks(locked, evicted, func() { s.redeliverUnlocked(later, evicted) })
 	s.redeliverUnlocked(now, evicted)
 }
 
@@ -159,34 +151,28 @@ func (s *Session) redeliverUnlocked(reserved []core.Entry, evicted func() bool) 
 func (s *Session) finishRedelivery(e *core.Entry, chosen bool, code packets.ReasonCode,
 	evicted func() bool,
 ) {
-	s.mu.Lock()
+	s.lock()
 	switch {
-	case chosen && !code.IsError(), s.b.cluster != nil && s.b.cluster.isSurplus(e):
+	case chosen && !code.IsError(), s.b.cluster.isSurplus(e):
 		s.queue.CommitReserved(e.Seq)
 	case s.phase.Lives() && s.isForOtherMembers(e):
-		s.dropReserved(e, metrics.DropNotAuthorized, health.Cause{Limit: health.AccessRules})
+		s.dropReserved(e, metrics.DropNotAuthorized, limits.Cause{Limit: limits.CauseAccessRules})
 	case s.phase.Lives():
 		s.queue.RollBack(e.Seq)
-		s.sendQueued(s.b.Nano())
-	case s.phase == phase.Ended && s.b.cluster != nil && s.b.cluster.IsLeaving():
-		s.mu.Unlock()
+		s.mark(dueSend)
+	case s.phase == PhaseEnded && s.b.cluster != nil && s.b.cluster.IsLeaving():
+		s.unlock()
 		return // the successor redelivers the entry, and must find it
-	case code.IsError() && s.phase == phase.Ended && !evicted():
-		s.mu.Unlock()
+	case code.IsError() && s.phase == PhaseEnded && !evicted():
+		s.unlock()
 		s.retryRedelivery(e, evicted)
 		return
-	case s.phase == phase.Ended:
-		s.dropReserved(e, metrics.DropSessionEnded, health.Cause{})
+	case s.phase == PhaseEnded:
+		s.dropReserved(e, metrics.DropSessionEnded, limits.Cause{})
 	default: // another node has the session, with this entry
 		s.queue.CommitReserved(e.Seq)
 	}
-	s.notifyIfQuiescent()
-	s.page(s.b.Nano())
-	c := s.conn
-	s.mu.Unlock()
-	if c != nil {
-		c.Flush()
-	}
+	s.unlock()
 }
 
 // redeliver routes each entry to its shared group again, and then calls done, perhaps later and on
@@ -202,31 +188,22 @@ func (b *Broker) redeliver(list []core.Entry, fromEnded bool,
 	}
 	for i := range list {
 		e := &list[i]
-		if b.cluster != nil {
-			b.cluster.redeliveries.Add()
-		}
+		b.redeliveries.Add()
 		then := func(chosen bool, code packets.ReasonCode) {
 			done(e, chosen, code)
-			if b.cluster != nil {
-				b.cluster.redeliveries.Done()
-			}
+			b.redeliveries.Done()
 		}
-		b.redeliverOne(batch, e, b.originToSend(e), fromEnded, then)
+		b.RedeliverOne(batch, e, b.originToSend(e), fromEnded, then)
 	}
 }
 
 // RedeliverOne routes an entry to its shared group again. It calls then once, which gets whether a
-// member was chosen, and the result. origin is sent with the message, and may be nil.
-func (b *Broker) RedeliverOne(batch *Batch, e *core.Entry, origin *core.Origin,
+// member was chosen, and the result. origin is sent with the message, and may be nil. fromEnded
+// says that the entry's session has ended.
+func (b *Broker) RedeliverOne(batch *Batch, e *core.Entry, origin *core.Origin, fromEnded bool,
 	then func(chosen bool, code packets.ReasonCode),
 ) {
-	b.redeliverOne(batch, e, origin, false, then)
-}
-
-func (b *Broker) redeliverOne(batch *Batch, e *core.Entry, origin *core.Origin, fromEnded bool,
-	then func(chosen bool, code packets.ReasonCode),
-) {
-	if b.cluster != nil && b.cluster.isSurplus(e) {
+	if b.cluster.isSurplus(e) {
 		then(true, packets.Success)
 		return
 	}
@@ -287,10 +264,7 @@ func (b *Broker) originToSend(e *core.Entry) *core.Origin {
 
 // mayRedeliver reports whether this node may redeliver messages of the session: it must be the
 // session's owner node. After the cluster has evicted this node, the successor does it.
-func (s *Session) mayRedeliver() bool {
-	cl := s.b.cluster
-	return cl == nil || (cl.IsUp() && cl.State().IsOwner(cl.Name(), s.clientID))
-}
+func (s *Session) mayRedeliver() bool { return s.b.owns(s.clientID) }
 
 // othersOnline reports whether any node has a member of the group that is online. Another node does
 // not count while it reports that its members are full, because it would send each message back.
@@ -301,7 +275,7 @@ func (b *Broker) othersOnline(name string) bool {
 	if b.cluster == nil {
 		return false
 	}
-	except := append(b.own.full.Elsewhere().FullNodes(name), b.cluster.Name())
+	except := append(b.system.full.Elsewhere().FullNodes(name), b.cluster.Name())
 	return b.cluster.State().FirstOnline(name, except...) != nil
 }
 
@@ -362,10 +336,10 @@ func (s *Session) awaitRedelivered(life context.Context, evicted func() bool) bo
 	if s.AwaitQuiescent(ctx) == nil || life.Err() != nil || evicted() {
 		return true
 	}
-	s.mu.Lock()
+	s.lock()
 	reserved := s.queue.Reserved()
-	isSwept := s.paging.sweepSet().IsBusy()
-	s.mu.Unlock()
+	isSwept := s.queue.sweepSet().IsBusy()
+	s.unlock()
 	if isSwept {
 		return false
 	}
@@ -375,20 +349,13 @@ func (s *Session) awaitRedelivered(life context.Context, evicted func() bool) bo
 		return reserved == 0 || s.b.journal.refuses()
 	}
 	// The unanswered messages of the client itself do not delay its next session any longer.
-	return reserved == 0 && s.clientHasReturned()
+	return reserved == 0 && s.place.clientHasReturned()
 }
 
 // isEnding reports whether the session has ended, and this node still has to keep it in the store.
 // The caller holds s.mu.
-func (s *Session) isEnding() bool { return s.phase == phase.Ended && s.durable && !s.IsOutdated() }
-
-// clientHasReturned reports whether the client has sent a CONNECT since its session ended. It is
-// called only in a cluster.
-func (s *Session) clientHasReturned() bool {
-	s.mu.Lock()
-	epoch := s.epoch
-	s.mu.Unlock()
-	return s.b.cluster.IsSuperseded(s.clientID, epoch)
+func (s *Session) isEnding() bool {
+	return s.phase == PhaseEnded && s.durable && !s.place.IsOutdated()
 }
 
 // retryRedelivery repeats the redelivery of an entry of an ended session, after a pause. If the
@@ -412,10 +379,7 @@ func (s *Session) reserveRemaining() []core.Entry {
 	redeliverable := func(e *core.Entry) bool { return e.Share != "" && e.IsRedeliverable() }
 	s.queue.Entries(func(e *core.Entry) {
 		if !redeliverable(e) {
-			s.b.drops.Drop(metrics.DroppedEvent{
-				ClientID: s.clientID, TopicName: e.Msg.TopicName, QoS: e.QoS,
-				Reason: metrics.DropSessionEnded,
-			})
+			s.dropped(e.Msg.TopicName, e.QoS, metrics.DropSessionEnded)
 		}
 	})
 	if !s.mayRedeliver() {

@@ -7,10 +7,9 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/broker/health"
-	"github.com/shoalmq/shoal/internal/broker/ownqueue"
+	"github.com/shoalmq/shoal/internal/broker/monitor"
 	"github.com/shoalmq/shoal/internal/broker/sharing"
-	"github.com/shoalmq/shoal/internal/broker/stall"
+	"github.com/shoalmq/shoal/internal/state/naming"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -45,13 +44,13 @@ func (b *Broker) watchStickyMembers() {
 		return
 	}
 	var last map[stickyMember]silence
-	for syncx.Sleep(b.life, stall.Interval) {
+	for syncx.Sleep(b.life, sharing.StallInterval) {
 		silent := b.findSilentMembers(last)
 		for m, quiet := range silent {
 			if quiet.length >= quiet.timeout && b.hasStandby(m.group) &&
 				m.conn.closing.Load() == nil {
 				b.log.Warn("a member of a sticky group has acknowledged nothing, and is replaced",
-					"client_id", m.conn.clientID, "group", m.group, "setting", health.StickySetting)
+					"client_id", m.conn.clientID, "group", m.group, "setting", monitor.StickySetting)
 				m.conn.kick(closeReason{
 					code: packets.ImplementationSpecificError, reason: reasonStickyTimeout,
 				})
@@ -66,7 +65,7 @@ func (b *Broker) watchStickyMembers() {
 // standby may be among them, if it has returned before its backlog was redelivered.
 func (b *Broker) findSilentMembers(last map[stickyMember]silence) map[stickyMember]silence {
 	silent := make(map[stickyMember]silence)
-	if !b.serving() {
+	if !b.Serving() {
 		return silent
 	}
 	for _, g := range b.groups.sticky() {
@@ -82,7 +81,7 @@ func (b *Broker) findSilentMembers(last map[stickyMember]silence) map[stickyMemb
 			if before, ok := last[m]; ok && before.total == now.total {
 				now.length = before.length
 				if !sub.s.mayWaitForStore() {
-					now.length += stall.Interval
+					now.length += sharing.StallInterval
 				}
 			}
 			silent[m] = now
@@ -106,11 +105,11 @@ func (g *Groups) sticky() (list []*Group) {
 // owesAcknowledgement returns the connection and the start of a silence, if messages of a group
 // wait for an acknowledgement of the client. Otherwise it returns nil.
 func (s *Session) owesAcknowledgement(group string) (*Conn, silence) {
-	if kind, _ := ownqueue.Split(s.clientID); kind == ownqueue.Bridge {
+	if kind, _ := naming.SplitSystemID(s.clientID); kind == naming.KindBridge {
 		return nil, silence{} // the bridge on another node would wait for the same system
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.lock()
+	defer s.unlock()
 	if s.conn == nil || s.queue.InFlight() == 0 || !s.hasMessagesOf(group) {
 		return nil, silence{}
 	}
@@ -121,7 +120,7 @@ func (s *Session) owesAcknowledgement(group string) (*Conn, silence) {
 // mayWaitForStore reports whether a slow store may hold back a PUBLISH or a PUBREL for the client.
 func (s *Session) mayWaitForStore() bool {
 	store := s.b.journalOf(s.clientID).KVWriter()
-	return store != nil && (store.Fails() || store.Lags(stall.Interval))
+	return store != nil && (store.Fails() || store.Lags(sharing.StallInterval))
 }
 
 // hasMessagesOf reports whether the queue has a message of a group. The caller holds s.mu.
@@ -155,10 +154,10 @@ func (b *Broker) IsStandby(group, clientID string) bool {
 }
 
 // silentMembers returns the last result of findSilentMembers.
-func (g *Groups) silentMembers() (list []health.SilentMember) {
+func (g *Groups) silentMembers() (list []monitor.SilentMember) {
 	if silent := g.silent.Load(); silent != nil {
 		for m, quiet := range *silent {
-			list = append(list, health.SilentMember{
+			list = append(list, monitor.SilentMember{
 				ClientID: m.conn.clientID, Group: m.group,
 				Length: quiet.length, Timeout: quiet.timeout,
 			})

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -54,7 +55,7 @@ const mostCompared = 32
 func leastLoaded(list []*Subscription) (best *Subscription) {
 	var least load
 	for _, member := range list {
-		if l := member.load(); best == nil || l.less(least) {
+		if l := member.load(); best == nil || l.compare(least) < 0 {
 			best, least = member, l
 		}
 	}
@@ -66,24 +67,14 @@ func sortByLoad(list []*Subscription) {
 	for _, m := range list {
 		loads[m] = m.load()
 	}
-	slices.SortStableFunc(list, func(x, y *Subscription) int {
-		switch lx, ly := loads[x], loads[y]; {
-		case lx.less(ly):
-			return -1
-		case ly.less(lx):
-			return 1
-		}
-		return 0
-	})
+	slices.SortStableFunc(list, func(x, y *Subscription) int { return loads[x].compare(loads[y]) })
 }
 
 // load is how much a subscriber has to receive: the number of unacknowledged messages, and the
 // bytes in the outbox, which decide between equal numbers.
 type load struct{ messages, bytes int }
 
-func (l load) less(m load) bool {
-	return l.messages < m.messages || l.messages == m.messages && l.bytes < m.bytes
-}
+func (l load) compare(m load) int { return cmp.Or(l.messages-m.messages, l.bytes-m.bytes) }
 
 func (sub *Subscription) load() load {
 	if l := sub.local; l != nil {
@@ -92,8 +83,8 @@ func (sub *Subscription) load() load {
 		return load{len(l.queue), l.bytes}
 	}
 	s := sub.s
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.lock()
+	defer s.unlock()
 	l := load{messages: s.queue.Len()}
 	if c := s.conn; c != nil {
 		c.mu.Lock()

@@ -41,7 +41,7 @@ func connectedMember(t *testing.T, b *Broker, id string, qos packets.QoS, size i
 	return s
 }
 
-// deliverToTestGroup delivers a message of QoS 1 with 100 bytes to testGroup.
+// deliverToTestGroup delivers a QoS 1 message with 100 bytes to testGroup.
 func deliverToTestGroup(t *testing.T, b *Broker) {
 	t.Helper()
 	batch := b.NewBatch()
@@ -87,7 +87,8 @@ func TestMessageGoesOnToAConnectedMemberThatWasNotTried(t *testing.T) {
 	require.Equal(t, 1, third.Queue().Len())
 }
 
-// Guarantee 7: a member for which a message is too large does not keep a full one from making room.
+// Guarantee 7: a member for which a message is too large does not keep a full one from making
+// space.
 func TestFullMemberMakesRoomForWhatIsTooLargeForTheNext(t *testing.T) {
 	b := New(Config{
 		Strategies: map[string]sharing.Strategy{"": sharing.RoundRobin},

@@ -7,8 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/shoalmq/shoal/internal/broker/phase"
-	"github.com/shoalmq/shoal/internal/broker/rights"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/testkit/growth"
 )
@@ -22,7 +21,7 @@ func unconnected(t testing.TB, n int) (b *Broker, list []*Session) {
 	b = New(Config{})
 	for i := range n {
 		s := b.newSession(fmt.Sprint("s", i))
-		s.enter(phase.Owned)
+		s.enter(PhaseOwned)
 		b.sessions.put(s)
 		list = append(list, s)
 	}
@@ -48,9 +47,9 @@ func groupOfMany(t testing.TB) growth.Work {
 			}
 			g := b.groups.Get(name)
 			come := func(online bool, s *Session) {
-				s.mu.Lock()
+				s.lock()
 				s.setOnline(online)
-				s.mu.Unlock()
+				s.unlock()
 			}
 			for i, s := range sessions {
 				come(true, s)
@@ -119,12 +118,12 @@ func deniedAmongMany(t testing.TB) growth.Work {
 	return func(n int) func() {
 		s, subs := sessionOfMany(t, n, "site/%d")
 		for _, sub := range subs {
-			s.restrictions = s.restrictions.With(sub.filter, rights.Suspension)
+			s.restrictions = s.restrictions.With(sub.filter, access.Suspension)
 		}
-		s.rightsStamp = rights.StampOf(s.b.access.Epoch().Now())
+		s.rightsStamp = access.StampOf(s.b.access.Epoch().Now())
 		return func() {
 			for _, sub := range subs {
-				if s.takesRestricted(sub, rights.Message{Topic: sub.filter}) {
+				if s.takesRestricted(sub, access.GrantedMessage{Topic: sub.filter}) {
 					panic("it is denied")
 				}
 			}
@@ -160,7 +159,7 @@ func groupsOfOneTopic(t testing.TB) growth.Work {
 	}
 }
 
-// localsOfOneTopic routes a message to subscriptions of the program that each match it twice.
+// localsOfOneTopic routes a message to subscriptions of the application that each match it twice.
 func localsOfOneTopic(t testing.TB) growth.Work {
 	return func(n int) func() {
 		b, _ := unconnected(t, 0)

@@ -13,7 +13,7 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// Hooks are the functions with which the engine calls the hooks of the program. A nil function
+// Hooks are the functions with which the engine calls the hooks of the application. A nil function
 // means that there is no such hook. The engine holds no lock while it calls them.
 type Hooks struct {
 	// An interceptor returns its argument, perhaps changed, or an error to refuse it.
@@ -22,13 +22,15 @@ type Hooks struct {
 	InterceptSubscribe func(context.Context, ClientInfo, packets.Subscription,
 		[]packets.UserProperty) (packets.QoS, error)
 	// InterceptPublish changes the message in the packet instead, unless it returns an error. It
-	// returns the QoS for the subscribers. The program may keep what the packet refers to.
+	// returns the QoS for the subscribers. The application may keep what the packet refers to.
 	InterceptPublish func(context.Context, ClientInfo, *packets.Publish) (packets.QoS, error)
 	InterceptDeliver func(_ context.Context, clientID string, _ Message) error
 	InterceptWill    func(context.Context, ClientInfo, Message) (Message, error)
 
 	// Handlers take messages in place of their subscribers, by the first level of the topic.
 	Handlers map[string]Handler
+	// Properties add User Properties to the messages of all publishers.
+	Properties []PropertySource
 	// Reserved has the first levels of topics to which no client may publish.
 	Reserved []string
 
@@ -44,7 +46,7 @@ type Hooks struct {
 	Dropped      []func(metrics.DroppedEvent)
 	WantsDrop    func(metrics.DroppedEvent) bool // set with Dropped; see metrics.DropFilter
 
-	// See events.go for these. Acknowledged runs on the goroutine of a connection.
+	// See events.go and will.go for these. Acknowledged runs on the goroutine of a connection.
 	Acknowledged    []func(_ ClientInfo, _ Message, packetID uint16, group string)
 	WillPublished   []func(ClientInfo, Message)
 	RetainedChanged []func(_ Message, removed, expired bool)
@@ -75,5 +77,6 @@ type ConnectSettings struct {
 	Topics                *core.Topics // nil without rewrites and subscriptions
 }
 
-// Guard returns what calls the code of the program outside of a connection's goroutine.
+// Guard returns what calls the code of the application outside of a connection's
+// goroutine.
 func (b *Broker) Guard() *guard.Hooks { return b.guard }

@@ -9,11 +9,8 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/access"
-	"github.com/shoalmq/shoal/internal/broker/health"
 	"github.com/shoalmq/shoal/internal/broker/limits"
-	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/broker/sweeps"
-	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
 	"github.com/shoalmq/shoal/packets"
@@ -53,8 +50,8 @@ func (b *Broker) OwnedSession(ctx context.Context, id string) (*Session, error) 
 	}
 	s := b.sessions.Wake(id)
 	if s != nil && b.cluster != nil { // its queue may not have been read since a failover
-		s.Visit(func() { b.cluster.node.Hurry(s.unread) })
-		if err := s.AwaitRead(ctx); err != nil {
+		s.Visit(func() { b.cluster.node.Hurry(s.place.Unread()) })
+		if err := s.place.AwaitRead(ctx); err != nil {
 			return nil, err
 		}
 		s = b.sessions.Wake(id)
@@ -77,9 +74,9 @@ func (b *Broker) owns(id string) bool {
 
 // isComplete reports whether this node has all of the session.
 func (s *Session) isComplete() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.isValid() && (s.phase == phase.Owned || s.phase == phase.Transferring)
+	s.lock()
+	defer s.unlock()
+	return s.isValid() && (s.phase == PhaseOwned || s.phase == PhaseTransferring)
 }
 
 // findSession is OwnedSession for a caller that holds the ClientID.
@@ -104,16 +101,16 @@ func (b *Broker) findSession(ctx context.Context, id string) (s *Session, err er
 	return s, nil
 }
 
-// mayChange returns nil if the session is complete here, and no move has begun that may still be
+// mayChange returns nil if the session is complete here, and no move has started that may still be
 // committed. The caller holds s.mu.
 func (s *Session) mayChange() error {
 	cl := s.b.cluster
 	switch {
-	case !s.b.serving():
+	case !s.b.Serving():
 		return errs.ErrNotServing
 	case !s.isValid() || s.phase.Collects() || s.isMoving():
 		return ErrSessionBusy
-	case !s.isOffered():
+	case !s.place.isOffered():
 		return nil
 	}
 	if p := cl.State().Placement(s.clientID); p != nil && p.Node == cl.Name() {
@@ -122,19 +119,19 @@ func (s *Session) mayChange() error {
 	return ErrSessionBusy
 }
 
-// errProgramSession refuses to change the session of an open named subscription, which would not
+// errProgramSession refuses to change the session of an open durable subscription, which would not
 // notice the change.
 var errProgramSession = fmt.Errorf("%w: the session belongs to a bridge or Subscription of the "+
-	"program, which is open", errs.ErrInvalidArgument)
+	"application, which is open", errs.ErrInvalidArgument)
 
-// beginChange is mayChange for a session that no subscription of the program uses. It returns the
-// connection, which may be nil.
+// beginChange is mayChange for a session that no subscription of the application uses. It returns
+// the connection, which may be nil.
 func (s *Session) beginChange() (*Conn, error) {
 	if err := s.checkStreamChange(); err != nil {
 		return nil, err
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.lock()
+	defer s.unlock()
 	if s.conn != nil && s.conn.local != nil {
 		return nil, errProgramSession
 	}
@@ -147,9 +144,7 @@ func (b *Broker) storedSafely() ack.Durability { return max(b.durability, ack.Du
 // Disconnect closes the connection of the session, with the reason code and the texts of why. It
 // also works without a lease.
 func (s *Session) Disconnect(ctx context.Context, why *errs.Error) error {
-	s.mu.Lock()
-	c := s.conn
-	s.mu.Unlock()
+	c := s.currentConn()
 	switch {
 	case c == nil:
 		if _, err := s.beginChange(); errors.Is(err, ErrSessionBusy) {
@@ -192,10 +187,8 @@ func (b *Broker) DeleteSession(ctx context.Context, id string) error {
 	if _, err := b.CloseOldConn(ctx, s, true); err != nil {
 		return err
 	}
-	if b.journal != nil {
-		if err := b.journalOf(s.clientID).flush(ctx, b.storedSafely()); err != nil {
-			return err
-		}
+	if err := b.journalOf(s.clientID).flush(ctx, b.storedSafely()); err != nil {
+		return err
 	}
 	return s.checkStillOwned()
 }
@@ -208,14 +201,14 @@ var errCannotStoreChange = &errs.Error{
 // checkStillOwned returns ErrSessionBusy if the cluster has evicted this node. Its successor may
 // then have the session without the last change.
 func (s *Session) checkStillOwned() error {
-	if s.IsOutdated() {
+	if s.place.IsOutdated() {
 		return ErrSessionBusy
 	}
 	return nil
 }
 
-// commitChange returns when the changes of the session are stored.
-func (s *Session) commitChange(ctx context.Context) error {
+// AwaitStored returns when the changes of the session so far are stored.
+func (s *Session) AwaitStored(ctx context.Context) error {
 	err := s.flushJournal(ctx, s.b.storedSafely())
 	if busy := s.checkStillOwned(); busy != nil {
 		return busy
@@ -230,17 +223,13 @@ func (s *Session) ClearQueue(ctx context.Context) (n int, err error) {
 	if err != nil {
 		return 0, err
 	}
-	return n, s.commitChange(ctx)
+	return n, s.AwaitStored(ctx)
 }
 
 func (s *Session) clearQueue(ctx context.Context) (int, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	err := s.mayChange()
-	if err == nil && s.durable && s.b.isStoreFailing(s.clientID) {
-		err = errCannotStoreChange
-	}
-	if err != nil {
+	s.lock()
+	defer s.unlock()
+	if err := s.mayRemove(); err != nil {
 		return 0, err
 	}
 	s.takeMissed()
@@ -250,12 +239,10 @@ func (s *Session) clearQueue(ctx context.Context) (int, error) {
 	s.releaseAllHeld(s.b.Nano())
 	cleared := s.queue.Reserve(clearable)
 	for i := range cleared {
-		s.dropReserved(&cleared[i], metrics.DropCleared, health.Cause{})
+		s.dropReserved(&cleared[i], metrics.DropCleared, limits.Cause{})
 	}
-	s.notifyIfQuiescent()
-	s.notifyReplays()
 	n := len(cleared)
-	err = s.awaitSweep(ctx, &sweeps.Sweep{
+	err := s.queue.awaitSweep(ctx, &sweeps.Sweep{
 		Kind: sweeps.Ordered, Reason: metrics.DropCleared,
 		Decide: func(e *core.Entry) sweeps.Fate {
 			if !clearable(e) {
@@ -270,58 +257,9 @@ func (s *Session) clearQueue(ctx context.Context) (int, error) {
 
 // LastNumber returns the number of the message that was queued last.
 func (s *Session) LastNumber() uint64 {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.lock()
+	defer s.unlock()
 	return s.queue.Last()
-}
-
-// EachMessage calls fn for the messages whose numbers are greater than after, in order and with the
-// session's lock held, until it returns false.
-func (s *Session) EachMessage(ctx context.Context, after uint64,
-	fn func(number uint64, m *core.Message) bool,
-) error {
-	return s.eachEntryAfter(ctx, after, func(e *core.Entry) bool { return fn(e.Seq, e.Msg) })
-}
-
-// RemoveMessages removes the unsent messages that choose selects among those whose numbers are
-// greater than after, up to through. It returns their number when that is stored. They count as
-// dropped unless reason is "". choose is called with the session's lock held.
-func (s *Session) RemoveMessages(ctx context.Context, after, through uint64,
-	reason metrics.DropReason, choose func(number uint64, m *core.Message) bool,
-) (int, error) {
-	removal := sweeps.Drop
-	if reason == "" {
-		removal = sweeps.Remove
-	}
-	n := 0
-	w := &sweeps.Sweep{Kind: sweeps.Ordered, Reason: reason, Next: after + 1}
-	drop := metrics.DroppedEvent{ClientID: s.clientID, Reason: reason}
-	w.Cause = health.OfDrop(&drop, &s.b.own.Settings)
-	w.Wanted = func() bool { return w.Next <= through }
-	w.Decide = func(e *core.Entry) sweeps.Fate {
-		if e.Seq <= after || e.Seq > through || e.State != core.Queued || !choose(e.Seq, e.Msg) {
-			return sweeps.Keep
-		}
-		n++
-		return removal
-	}
-	s.mu.Lock()
-	err := s.mayChange()
-	if err == nil && s.durable && s.b.isStoreFailing(s.clientID) {
-		err = errCannotStoreChange
-	}
-	if err == nil {
-		numbers := fsm.Range{From: after + 1, Through: through}
-		s.carryOut(w, w.ChooseWithin(&s.queue, numbers)) // none is redelivered
-		s.notifyIfQuiescent()
-		err = s.awaitSweep(ctx, w)
-	}
-	removed := n
-	s.mu.Unlock()
-	if err != nil {
-		return 0, err
-	}
-	return removed, s.commitChange(ctx)
 }
 
 // Subscribe makes a subscription for the client, and returns when it is stored and all nodes know
@@ -355,7 +293,7 @@ func (s *Session) Subscribe(ctx context.Context, p *packets.Subscription) error 
 	batch := b.NewBatch()
 	s.sendRetained(batch, subs, []bool{isNew}, lastNumber, func() {})
 	batch.Release()
-	return s.commitChange(ctx)
+	return s.AwaitStored(ctx)
 }
 
 // prepareSubscription checks a subscription as for a SUBSCRIBE, but calls no interceptor.
@@ -371,16 +309,16 @@ func (s *Session) prepareSubscription(ctx context.Context, p *packets.Subscripti
 		return nil, d, errs.WithCode(err, errs.ReasonCodeOf(err, packets.TopicFilterInvalid))
 	}
 	sub.s = s
-	s.mu.Lock()
+	s.lock()
 	// Session.subscribe applies this limit only while the client is connected.
 	full := s.subs.Get(sub.filter) == nil && s.subs.Len() >= s.limits.Subscriptions
 	persistent := s.isPersistent()
-	s.mu.Unlock()
+	s.unlock()
 	mount := ""
 	if c != nil {
 		mount = c.mount
 	}
-	switch closed := b.access.CheckFilter(s.clientID, mount, sub.filter); {
+	switch closed := b.access.CheckFilter(s.clientID, mount, sub.filter, nil); {
 	case b.limits.IsTooLong(sub.filter):
 		err = limits.ErrFilterTooLong
 	case closed != nil:
@@ -406,7 +344,7 @@ func (s *Session) Unsubscribe(ctx context.Context, filter string) (found bool, e
 	if _, err := s.beginChange(); err != nil {
 		return false, err
 	}
-	s.mu.Lock()
+	s.lock()
 	sub := s.subs.Get(filter)
 	err = s.mayChange()
 	switch {
@@ -416,15 +354,12 @@ func (s *Session) Unsubscribe(ctx context.Context, filter string) (found bool, e
 	default:
 		found = s.endSubscription(sub)
 	}
-	s.mu.Unlock()
+	s.unlock()
 	if !found {
 		return false, err
 	}
-	if cl := s.b.cluster; cl != nil {
-		// As for an UNSUBSCRIBE, an error in telling the others is not worth a refusal.
-		_ = cl.AwaitRoutes(ctx, []*Subscription{sub})
-	}
-	return true, s.commitChange(ctx)
+	s.b.cluster.awaitUnsubscribed(ctx, sub)
+	return true, s.AwaitStored(ctx)
 }
 
 // DeleteRetained deletes the retained messages of some topics as a PUBLISH without a payload would,

@@ -7,13 +7,13 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
-	"github.com/shoalmq/shoal/internal/broker/view"
+	"github.com/shoalmq/shoal/internal/broker/monitor"
 	"github.com/shoalmq/shoal/packets"
 )
 
-func (s *Session) ensureHistory() *view.LiveHistory {
+func (s *Session) ensureHistory() *monitor.LiveHistory {
 	if s.history.Load() == nil {
-		s.history.CompareAndSwap(nil, new(view.LiveHistory))
+		s.history.CompareAndSwap(nil, new(monitor.LiveHistory))
 	}
 	return s.history.Load()
 }
@@ -21,24 +21,18 @@ func (s *Session) ensureHistory() *view.LiveHistory {
 // recordRefusal remembers and traces that a subscription was refused or revoked. The caller holds
 // no lock, because err may come from user code.
 func (s *Session) recordRefusal(filter string, code packets.ReasonCode, err error) {
-	r := view.RefusedSubscription{
-		TopicFilter: view.Shorten(filter), ReasonCode: code, Reason: view.Shorten(err.Error()),
-		At: time.Now(),
+	r := monitor.RefusedSubscription{
+		TopicFilter: monitor.Shorten(filter), ReasonCode: code,
+		Reason: monitor.Shorten(err.Error()),
+		At:     time.Now(),
 	}
 	s.traceRefusal(&r)
 	s.ensureHistory().AddRefusal(r)
 }
 
 // refusals returns the refused filters that the session still lacks. The caller holds s.mu.
-func (s *Session) refusals() []view.RefusedSubscription {
+func (s *Session) refusals() []monitor.RefusedSubscription {
 	return s.history.Load().Refusals(func(filter string) bool { return s.subs.Get(filter) != nil })
-}
-
-// recordConnect is called for a well-formed CONNECT.
-func (c *Conn) recordConnect(p *packets.Connect) {
-	c.cleanStart = p.CleanStart
-	c.isTLS = hasTLS(c.nc)
-	c.traceConnect(p)
 }
 
 // recordEnd lets the session remember its connection, and traces the end. It is called
@@ -54,25 +48,25 @@ func (c *Conn) recordEnd(end *connEnd) {
 	if c.b.access.HasAuthorizer() {
 		f.principal = c.who.Load().principal
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.lock()
+	defer s.unlock()
 	if s.conn == c || s.conn == nil {
 		s.lastConn = &f
 	}
 }
 
 // Histories returns what this node remembers of the sessions that it no longer has.
-func (r *Sessions) Histories() *view.Histories { return &r.histories }
+func (r *Sessions) Histories() *monitor.Histories { return &r.histories }
 
 // beginning says when and how this node has got the session.
-func (s *Session) beginning() view.Beginning {
-	return view.Beginning{At: s.b.clock.Show(s.created), Cause: s.began}
+func (s *Session) beginning() monitor.Beginning {
+	return monitor.Beginning{At: s.b.clock.Show(s.created), Cause: s.began}
 }
 
 // leaveHistory describes a session that ends on this node. The caller holds s.mu, and calls
 // remember afterwards.
 func (s *Session) leaveHistory(moved bool) (remember func()) {
-	var h view.History
+	var h monitor.History
 	var remote net.Addr
 	own := s.history.Load()
 	h.Drops = own.DropCounts()
@@ -80,20 +74,20 @@ func (s *Session) leaveHistory(moved bool) (remember func()) {
 	case s.lastConn == nil && s.expiry == 0: // its CONNECT was refused
 		return func() {}
 	case !moved:
-		h.End = &view.End{
-			At: s.b.clock.Show(s.b.Nano()), Cause: view.EndedReplaced,
+		h.End = &monitor.End{
+			At: s.b.clock.Show(s.b.Nano()), Cause: monitor.EndedReplaced,
 			DisconnectReason: s.connFacts().EndedBecause, Refused: s.refusals(),
 		}
 		h.End.Client, remote = s.summary()
 		switch {
 		case own.IsDeleted():
-			h.End.Cause = view.EndedDeleted
+			h.End.Cause = monitor.EndedDeleted
 		case s.expiry == 0:
-			h.End.Cause = view.EndedWithConnection
+			h.End.Cause = monitor.EndedWithConnection
 		case s.remainingExpiry() <= 0:
-			h.End.Cause = view.EndedExpired
+			h.End.Cause = monitor.EndedExpired
 		}
-	case s.began != view.BeganMoved && s.b.cluster != nil:
+	case s.began != monitor.BeganMoved && s.b.cluster != nil:
 		h.Beginning = new(s.beginning())
 		h.Beginning.MembershipIndex = s.b.cluster.AppliedIndex()
 	}
@@ -115,7 +109,7 @@ func (end *connEnd) String() string {
 	case end.code == packets.KeepAliveTimeout:
 		return "the client sent nothing for one and a half times its Keep Alive"
 	case end.reason != "" && end.reason != errs.ReasonStringOf(end.err):
-		return view.Shorten(end.err.Error() + ": " + end.reason)
+		return monitor.Shorten(end.err.Error() + ": " + end.reason)
 	}
-	return view.Shorten(end.err.Error())
+	return monitor.Shorten(end.err.Error())
 }

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/chunks"
-	"github.com/shoalmq/shoal/internal/broker/view"
+	"github.com/shoalmq/shoal/internal/broker/monitor"
 )
 
 // SubscribersOf returns the sorted ClientIDs of the sessions on this node that have a subscription
@@ -118,9 +118,9 @@ func sortedSubscribers(ids []string, targets []target, most int) (_ []string, ok
 
 // SubscriptionsAfter is Subscriptions for a limited number of those whose filters follow after.
 func (s *Session) SubscriptionsAfter(after string, limit int, keep func(filter, match string) bool,
-) (list []view.ClientSubscription) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+) (list []monitor.ClientSubscription) {
+	s.lock()
+	defer s.unlock()
 	for sub := range s.subs.From(after) {
 		if len(list) == limit {
 			break

@@ -10,14 +10,10 @@ import (
 	"github.com/shoalmq/shoal/internal/base/outbox"
 	"github.com/shoalmq/shoal/internal/base/sorted"
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/broker/limits"
-	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/broker/reroute"
-	"github.com/shoalmq/shoal/internal/broker/takeover"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/state/fsm"
-	"github.com/shoalmq/shoal/internal/state/sequence"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
 	"github.com/shoalmq/shoal/packets"
@@ -39,8 +35,8 @@ type SessionInternals struct {
 	Routed                  func(slot AckSlot, d ack.Durability, code packets.ReasonCode)
 	B                       *Broker
 	Online                  *atomic.Bool
-	Mu                      *sync.Mutex
-	Phase                   *phase.Phase
+	Lock, Unlock            func()
+	Phase                   *Phase
 	Conn                    **Conn
 	Expiry                  *uint32
 	Epoch                   *uint64
@@ -48,14 +44,13 @@ type SessionInternals struct {
 	DisconnectedAt          *int64
 	Subs                    *sorted.Set[*Subscription]
 	ExpiresAt               *int64
-	Offered                 func() **takeover.Offer
+	Offered                 func() **offer
 	PhaseData               func() *PhaseData
-	Changes                 *any
 	Failovers               *reroute.History
 	Seen                    func() *reroute.Seen
 	LastTransferred         *uint64
 	Fence                   *kv.Fence
-	Move                    func() **takeover.Arrival
+	Move                    func() **arrival
 	MoveWaits               func() []*ack.Pending
 	Limits                  *limits.Active
 	SendQueued              func(now int64)
@@ -69,8 +64,8 @@ type SessionInternals struct {
 	Collect                 func(e core.Entry, filter string, o *core.Origin)
 	RecordDuplicate         func(id MsgID)
 	ForgetEarlierDeliveries func()
-	Disown                  func(next phase.Phase)
-	Enter                   func(next phase.Phase) bool
+	Disown                  func(next Phase)
+	Enter                   func(next Phase) bool
 	IsMoving                func() bool
 	EncodeTransfer          func(step uint64, kept uint64) ([]byte, error)
 	DeliverQueued           func(*Batch, *Subscription, *core.Entry, string) bool
@@ -86,47 +81,50 @@ type SessionInternals struct {
 // Internals is for tests only.
 func (s *Session) Internals() SessionInternals {
 	return SessionInternals{
-		ReleaseLocksOnce:        s.releaseLocksOnce,
-		DropGroupDuplicates:     s.dropGroupDuplicates,
-		RedeliverGroups:         s.redeliverGroups,
-		FinishRedelivery:        s.finishRedelivery,
-		Routed:                  s.finishRouted,
-		B:                       s.b,
-		Online:                  &s.online,
-		Mu:                      &s.mu,
-		Phase:                   &s.phase,
-		Conn:                    &s.conn,
-		Expiry:                  &s.expiry,
-		Epoch:                   &s.epoch,
-		Durable:                 &s.durable,
-		DisconnectedAt:          &s.disconnectedAt,
-		Subs:                    &s.subs.Set,
-		ExpiresAt:               &s.expiresAt,
-		Offered:                 func() **takeover.Offer { return &s.ensureExtras().offered },
-		PhaseData:               func() *PhaseData { return &s.ensureExtras().PhaseData },
-		Changes:                 &s.changes,
-		Failovers:               &s.failovers,
-		Seen:                    func() *reroute.Seen { return s.readExtras().seen },
-		LastTransferred:         &s.lastTransferred,
-		Fence:                   &s.fence,
-		Move:                    func() **takeover.Arrival { return &s.ensureExtras().move },
-		MoveWaits:               func() []*ack.Pending { return s.extras.move.Waits() },
-		Limits:                  s.limits,
-		SendQueued:              s.sendQueued,
-		Send:                    s.send,
-		StartExpiry:             s.startExpiry,
-		StopExpiry:              s.stopExpiry,
-		MarkEnded:               s.markEnded,
-		IsQuiescent:             s.isQuiescent,
-		ProposeEnd:              s.proposeEnd,
-		MarkRestored:            s.markRestored,
-		Collect:                 s.collect,
-		RecordDuplicate:         s.recordDuplicate,
-		ForgetEarlierDeliveries: s.forgetEarlierDeliveries,
-		Disown:                  func(next phase.Phase) { s.Visit(func() { s.disown(next) }) },
+		ReleaseLocksOnce:    s.place.releaseLocksOnce,
+		DropGroupDuplicates: s.place.dropGroupDuplicates,
+		RedeliverGroups:     s.redeliverGroups,
+		FinishRedelivery:    s.finishRedelivery,
+		Routed:              s.finishRouted,
+		B:                   s.b,
+		Online:              &s.online,
+		Lock:                s.lock,
+		Unlock:              s.unlock,
+		Phase:               &s.phase,
+		Conn:                &s.conn,
+		Expiry:              &s.expiry,
+		Epoch:               &s.place.epoch,
+		Durable:             &s.durable,
+		DisconnectedAt:      &s.disconnectedAt,
+		Subs:                &s.subs.Set,
+		ExpiresAt:           &s.expiresAt,
+		Offered:             func() **offer { return &s.place.ensureTransit().offered },
+		PhaseData:           func() *PhaseData { return &s.place.ensureTransit().PhaseData },
+		Failovers:           &s.place.failovers,
+		Seen:                func() *reroute.Seen { return s.place.transit().seen },
+		LastTransferred:     &s.place.lastTransferred,
+		Fence:               &s.place.fence,
+		Move:                func() **arrival { return &s.place.ensureTransit().move },
+		MoveWaits:           func() []*ack.Pending { return s.place.transit().move.waits },
+		Limits:              s.limits,
+		SendQueued:          s.sendNow,
+		Send:                s.send,
+		StartExpiry:         s.startExpiry,
+		StopExpiry:          s.stopExpiry,
+		MarkEnded:           s.markEnded,
+		IsQuiescent:         s.isQuiescent,
+		ProposeEnd: func(held uint64) {
+			s.place.servedEpoch = held
+			s.place.proposeEnd()
+		},
+		MarkRestored:            s.place.markRestored,
+		Collect:                 s.place.collect,
+		RecordDuplicate:         s.place.recordDuplicate,
+		ForgetEarlierDeliveries: s.place.forgetEarlierDeliveries,
+		Disown:                  func(next Phase) { s.Visit(func() { s.disown(next) }) },
 		Enter:                   s.enter,
 		IsMoving:                s.isMoving,
-		EncodeTransfer:          s.encodeTransfer,
+		EncodeTransfer:          s.place.encodeTransfer,
 		DeliverQueued:           s.deliverQueued,
 		Release:                 s.sendPubRel,
 		WholeOps:                s.wholeOps,
@@ -148,14 +146,11 @@ type BrokerInternals struct {
 	WatchEviction     func() func() bool
 	Cfg               *Config
 	Limits            *limits.Set
-	Access            *access.Funcs
 	Pool              *outbox.Pool
 	Index             *topics.Index[target]
 	Journal           *journal
 	SetLife           func(context.Context)
 	Wg                *syncx.PendingCount
-	WhenStored        func(fn func(packets.ReasonCode), d ack.Durability)
-	FlushJournal      func(ctx context.Context, d ack.Durability) error
 	JournalEnd        context.CancelFunc
 	Publish           func(*Message, string, *core.Origin, func(packets.ReasonCode)) error
 	BatchFor          func(m *Message, publisher string) *Batch
@@ -184,14 +179,11 @@ func (b *Broker) Internals() BrokerInternals {
 		WatchEviction:     b.watchEviction,
 		Cfg:               &b.cfg,
 		Limits:            &b.limits,
-		Access:            &b.cfg.Access,
 		Pool:              &b.pool,
 		Index:             b.index,
 		Journal:           b.journal,
 		SetLife:           func(ctx context.Context) { b.life = ctx },
 		Wg:                &b.wg,
-		WhenStored:        b.journal.later,
-		FlushJournal:      b.journal.flush,
 		JournalEnd:        b.keeper.StopWriting,
 		Publish:           b.publish,
 		BatchFor:          b.batchFor,
@@ -218,7 +210,6 @@ func (b *Broker) Internals() BrokerInternals {
 // ConnInternals are the private parts of a Conn.
 type ConnInternals struct {
 	BeginExchange func(batch *Batch, p *packets.Publish) (isOver bool)
-	B             *Broker
 	S             **Session
 	Version       *packets.Version
 	Out           *outbox.Buffer
@@ -237,7 +228,6 @@ func (c *Conn) Internals() ConnInternals {
 		BeginExchange: func(batch *Batch, p *packets.Publish) bool {
 			return c.beginExchange(batch, p).over
 		},
-		B:            c.b,
 		S:            &c.s,
 		Version:      &c.version,
 		Out:          &c.out,
@@ -287,25 +277,13 @@ func (cl *Cluster) Internals() ClusterInternals {
 	}
 }
 
-// ForwardedInternals are the private parts of a Forwarded.
-type ForwardedInternals struct {
-	Flags uint64
-}
-
-// Internals is for tests only.
-func (f *Forwarded) Internals() ForwardedInternals {
-	return ForwardedInternals{Flags: f.flags}
-}
-
 // RoutedInternals are the private parts of a Routed.
 type RoutedInternals struct {
-	Sequence          *sequence.ID
+	Sequence          *core.SequenceID
 	Joins             *bool
 	LeaseEpoch        *uint64
 	Origin            **core.Origin
-	RoutedIndex       *uint64
 	PossiblyDelivered *bool
-	GroupsOnly        *bool
 	FromEnded         *bool
 	Begin             func(p *packets.Publish, publisher string, from *Session, batch *Batch)
 	BeginAgain        func(p *packets.Publish, m *core.Message, nano int64)
@@ -318,9 +296,7 @@ func (r *Routed) Internals() RoutedInternals {
 		Joins:             &r.joins,
 		LeaseEpoch:        &r.leaseEpoch,
 		Origin:            &r.origin,
-		RoutedIndex:       &r.routedIndex,
 		PossiblyDelivered: &r.possiblyDelivered,
-		GroupsOnly:        &r.groupsOnly,
 		FromEnded:         &r.fromEnded,
 		Begin:             r.begin,
 		BeginAgain:        r.beginAgain,
@@ -430,7 +406,7 @@ type RoutedFixture struct {
 	Packet            *packets.Publish
 	Publisher         string
 	ID                core.ID
-	Sequence          sequence.ID
+	Sequence          core.SequenceID
 	Expires           int64
 	Durability        ack.Durability
 	Origin            *core.Origin

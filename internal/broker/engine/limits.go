@@ -3,9 +3,8 @@ package engine
 import (
 	"context"
 
+	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
-	"github.com/shoalmq/shoal/internal/broker/admission"
-	"github.com/shoalmq/shoal/internal/broker/health"
 	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -30,8 +29,10 @@ func (b *Broker) Limits() limits.Limits { return b.limits.Load().Limits }
 // SetLimits replaces the limits; see limits.Set.Replace.
 func (b *Broker) SetLimits(l limits.Limits) {
 	b.limits.Replace(l)
-	b.reviewProtected()
-	b.reviewOwnQueues()
+	for _, s := range b.system.allProtected() {
+		s.Visit(s.reviewProtection)
+	}
+	b.reviewSystemQueues()
 }
 
 // SetTotalLimits replaces the limits of all sessions together.
@@ -41,11 +42,11 @@ func (b *Broker) SetTotalLimits(l limits.Total) { b.limits.ReplaceTotal(l) }
 func (b *Broker) LimitSet() *limits.Set { return &b.limits }
 
 // SetConnectionLimits replaces the limits for new connections.
-func (b *Broker) SetConnectionLimits(l admission.ConnectionLimits) { b.connLimits.Set(&l) }
+func (b *Broker) SetConnectionLimits(l limits.ConnectionLimits) { b.connLimits.Set(&l) }
 
 // SetRateLimits replaces the limits for publishing.
-func (b *Broker) SetRateLimits(l admission.RateLimits) {
-	b.rateLimits.Store(admission.NewRateLimiters(&l))
+func (b *Broker) SetRateLimits(l limits.RateLimits) {
+	b.rateLimits.Store(limits.NewRateLimiters(&l))
 }
 
 // applyLimits sets the limits of the client. l may be nil.
@@ -70,7 +71,7 @@ func (c *Conn) withinLimits(batch *Batch, p *packets.Publish) *refusal {
 	case e == nil:
 		return nil
 	case why == metrics.DropMemory:
-		return refusalUntil(health.Cause{Limit: health.Memory}, e, why)
+		return refusalUntil(limits.Cause{Limit: limits.CauseMemory}, e, why)
 	}
 	return &refusal{code: e.ReasonCode, reason: e.Reason, drop: why}
 }
@@ -89,15 +90,66 @@ func (c *Conn) checkMemoryForPacket() *connEnd {
 	}
 }
 
-// mayPublish applies the same limits to a message that the program publishes.
+// mayPublish applies the same limits to a message that the application
+// publishes.
 func (b *Broker) mayPublish(m *Message, publisher string, beforeWait func() context.Context) error {
 	p := publishOf(m)
 	e, why := b.limits.CheckPublish(&p, publisher, beforeWait)
 	if e == nil {
 		return nil
 	}
-	b.drops.Refuse(metrics.DroppedEvent{
-		ClientID: publisher, TopicName: m.TopicName, QoS: m.QoS, Reason: why,
-	})
+	b.drops.Refuse(m.dropped(publisher, why))
 	return e
+}
+
+// The publisher's node refuses a large message that would enter the replicated log; package limits
+// says why.
+
+// checkLogLimit returns an error if the routed message would enter the replicated log, and is too
+// large for that. size is that of its packet in bytes.
+func (b *Broker) checkLogLimit(r *Routed, size int) *errs.Error {
+	if b.limits.FitsIntoLog(size) || !b.entersLog(r) {
+		return nil
+	}
+	return b.limits.TooLargeForLog(size)
+}
+
+// entersLog reports whether the routed message is retained, or may be queued for a session in the
+// replicated log. It looks at all sessions, which costs less than replicating a large message.
+func (b *Broker) entersLog(r *Routed) bool {
+	switch {
+	case r.packet.Retain:
+		return true
+	case b.cluster.sharedWriter != nil, r.QoS() == 0 && !b.cfg.Compatibility.QueueQoS0:
+		return false
+	}
+	return b.cluster.State().HasStoredSubscriber(r.packet.TopicName)
+}
+
+// refuseForLog answers a PUBLISH for which checkLogLimit has returned err. MQTT 3 cannot refuse a
+// message, so the connection ends as after any packet that is too large.
+func (c *Conn) refuseForLog(batch *Batch, p *packets.Publish, err *errs.Error) *connEnd {
+	if p.QoS > 0 && c.version < packets.V5 {
+		c.b.drops.Refuse(c.dropOf(p, metrics.DropOverLimit))
+		return c.protocolEnd(err)
+	}
+	// A PUBACK cannot have the reason code Packet too large (section 3.4.2.1).
+	return c.refusePublish(batch, p,
+		&refusal{code: packets.QuotaExceeded, reason: err.Reason, drop: metrics.DropOverLimit})
+}
+
+// Limits.MessageExpiryMaximum shortens the expiry of a message once, when it is published. A stream
+// has limits of its own, so it gets a copy with the expiry that the publisher has set. For that, a
+// routed message carries the difference, also to other nodes.
+
+// shortenedLevel is the format level from which a forwarded message has that difference.
+const shortenedLevel = 11
+
+// limitExpiry is limits.Set.LimitExpiry, but returns 0 while other nodes cannot be told the result.
+func (b *Broker) limitExpiry(p *packets.Publish) (shortened uint32) {
+	shortened = b.limits.LimitExpiry(p)
+	if shortened != 0 && !b.cluster.allHaveLevel(shortenedLevel) {
+		return 0
+	}
+	return shortened
 }

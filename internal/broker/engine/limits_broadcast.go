@@ -10,17 +10,15 @@ import (
 	"github.com/shoalmq/shoal/internal/base/memory"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/broker/health"
-	"github.com/shoalmq/shoal/internal/broker/listlimit"
-	"github.com/shoalmq/shoal/internal/broker/quota"
-	"github.com/shoalmq/shoal/internal/broker/rights"
-	"github.com/shoalmq/shoal/internal/state/broadcast"
+	"github.com/shoalmq/shoal/internal/broker/access"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/state/dedup"
+	"github.com/shoalmq/shoal/internal/state/fanout"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 )
 
-// This file keeps the list of broadcasts within the limits that package listlimit states.
+// This file keeps the fan-out log within the limits that package limits states.
 
 const (
 	// reviewInterval is the least time after which a list that has not grown is reviewed again.
@@ -33,7 +31,7 @@ func (b *Broker) listLimit() int {
 	if b.sleepsAtOnce() {
 		return 10 << 10
 	}
-	return memory.Buffer(listlimit.MaxBytes)
+	return memory.Buffer(limits.MaxFanoutBytes)
 }
 
 // The caller holds broadcasts.mu for the functions down to admitBroadcast.
@@ -60,17 +58,17 @@ func (q *broadcasts) forgetMessage(m *core.Message) {
 // sessions in Sessions.absent lose it.
 func (b *Broker) admitBroadcast(r *Routed) bool {
 	q, m := &b.broadcasts, r.Message()
-	account := b.totals.Open(listlimit.TenantOf(m))
+	account := b.totals.Open(limits.TenantOf(m))
 	defer b.totals.Close(account)
 	cost := int64(m.Cost())
 	denier, borrows := account.Denier(q.budget.Queue(account.Tenant()), cost)
 	switch {
 	case denier != nil:
-		denier.Refuse(quota.QueuedBytes)
-		b.loseAtLimit(r, health.OfAccount(denier))
+		denier.Refuse(limits.QueuedBytes)
+		b.loseAtLimit(r, limits.CauseOfAccount(denier))
 		return false
 	case r.packet.QoS == 0 && q.budget.LacksRoom(m): // its publisher waits for nothing
-		b.loseRouted(r, metrics.DropOffline, health.Cause{})
+		b.loseRouted(r, metrics.DropOffline, limits.Cause{})
 		return false
 	case borrows:
 		account.Borrow(cost, b.totals.debtors.Add)
@@ -78,7 +76,7 @@ func (b *Broker) admitBroadcast(r *Routed) bool {
 	return true
 }
 
-// answerBroadcast ends the wait of a publisher, with waits only when its list has room.
+// answerBroadcast ends the wait of a publisher, with waits only when its list has space.
 func (b *Broker) answerBroadcast(o *openBroadcast, waits bool) {
 	if !waits {
 		o.wait.Finish(packets.Success)
@@ -97,15 +95,15 @@ func (b *Broker) awaitListRoom(ctx context.Context, m *core.Message) {
 }
 
 // listQueues returns the lists as queues, by tenant.
-func (b *Broker) listQueues() map[string]quota.ClientQueue {
+func (b *Broker) listQueues() map[string]limits.ClientQueue {
 	q := &b.broadcasts
 	q.mu.RLock()
 	defer q.mu.RUnlock()
-	queues := make(map[string]quota.ClientQueue)
+	queues := make(map[string]limits.ClientQueue)
 	for _, bc := range q.list.All() {
-		tenant := listlimit.TenantOf(bc.Msg)
+		tenant := limits.TenantOf(bc.Msg)
 		if size := q.budget.Queue(tenant); size.Len > 0 {
-			queues[tenant] = quota.ClientQueue{
+			queues[tenant] = limits.ClientQueue{
 				ClientID: listPrefix + tenant,
 				Bytes:    int64(size.Bytes), Messages: size.Len,
 				Oldest: core.Earlier(queues[tenant].Oldest, bc.Msg.ArrivedAt()),
@@ -116,14 +114,14 @@ func (b *Broker) listQueues() map[string]quota.ClientQueue {
 }
 
 // stored returns the stored broadcasts of all tenants, the oldest first, and broadcasts.index.
-func (q *broadcasts) stored() (list []*broadcast.Broadcast, index uint64) {
+func (q *broadcasts) stored() (list []*fanout.Broadcast, index uint64) {
 	q.mu.RLock()
-	list = slices.DeleteFunc(q.list.All(), func(bc *broadcast.Broadcast) bool {
+	list = slices.DeleteFunc(q.list.All(), func(bc *fanout.Broadcast) bool {
 		return !q.budget.IsStored(bc.Msg)
 	})
 	index = q.index
 	q.mu.RUnlock()
-	slices.SortFunc(list, func(x, y *broadcast.Broadcast) int {
+	slices.SortFunc(list, func(x, y *fanout.Broadcast) int {
 		return cmp.Or(cmp.Compare(x.Msg.ArrivedAt(), y.Msg.ArrivedAt()),
 			cmp.Compare(x.Number, y.Number))
 	})
@@ -132,7 +130,7 @@ func (q *broadcasts) stored() (list []*broadcast.Broadcast, index uint64) {
 
 // dropListed is dropUnsent for the list of a tenant and the parts of its sessions. It makes all of
 // them as short as the longest must become.
-func (b *Broker) dropListed(ctx context.Context, tenant string, bytes int64, why health.Cause,
+func (b *Broker) dropListed(ctx context.Context, tenant string, bytes int64, why limits.Cause,
 ) int64 {
 	account := b.totals.Open(tenant)
 	defer b.totals.Close(account)
@@ -150,11 +148,11 @@ func (b *Broker) dropListed(ctx context.Context, tenant string, bytes int64, why
 }
 
 // dropBroadcasts drops the oldest broadcasts in the list of a tenant.
-func (b *Broker) dropBroadcasts(tenant string, bytes int64, why health.Cause) {
+func (b *Broker) dropBroadcasts(tenant string, bytes int64, why limits.Cause) {
 	list, index := b.broadcasts.stored()
-	oldest := listlimit.Oldest(list, tenant, int(bytes))
-	isOldest := func(bc *broadcast.Broadcast) bool { return oldest[bc.Msg.ID] }
-	stays := func(bc *broadcast.Broadcast) bool { return !isOldest(bc) }
+	oldest := limits.OldestBroadcasts(list, tenant, int(bytes))
+	isOldest := func(bc *fanout.Broadcast) bool { return oldest[bc.Msg.ID] }
+	stays := func(bc *fanout.Broadcast) bool { return !isOldest(bc) }
 	b.markLagging(slices.DeleteFunc(list, stays))
 	for _, bc := range b.removeBroadcasts(index, isOldest) {
 		b.lose(bc, metrics.DropBrokerFull, why)
@@ -186,7 +184,7 @@ func (b *Broker) reviewList() (took time.Duration, isEmpty bool) {
 	began := time.Now()
 	list, index := b.broadcasts.stored()
 	took = time.Since(began)
-	if len(list) == 0 && !b.storesBroadcasts() || b.AwaitSessions(b.life, index) != nil {
+	if len(list) == 0 && !b.StoresBroadcasts() || b.AwaitSessions(b.life, index) != nil {
 		return 0, len(list) == 0
 	}
 	b.storePositions()
@@ -208,11 +206,11 @@ func (b *Broker) reviewList() (took time.Duration, isEmpty bool) {
 	began = time.Now()
 	passed := b.passedBroadcasts(list, len(overflow) > 0)
 	took += time.Since(began)
-	b.removeBroadcasts(index, func(bc *broadcast.Broadcast) bool { return passed[bc] })
+	b.removeBroadcasts(index, func(bc *fanout.Broadcast) bool { return passed[bc] })
 	if now := b.Nano(); b.clockReliable() {
-		hasExpired := func(bc *broadcast.Broadcast) bool { return bc.Msg.Expired(now) }
+		hasExpired := func(bc *fanout.Broadcast) bool { return bc.Msg.Expired(now) }
 		for _, bc := range b.removeBroadcasts(index, hasExpired) {
-			b.lose(bc, metrics.DropExpired, health.Cause{})
+			b.lose(bc, metrics.DropExpired, limits.Cause{})
 		}
 	}
 	if len(overflow) > 0 && passed[overflow[0]] {
@@ -221,13 +219,13 @@ func (b *Broker) reviewList() (took time.Duration, isEmpty bool) {
 	return took, len(list) == 0
 }
 
-// passDenied lets sessions pass the new broadcasts that their rights deny; see auth_absent.go.
-func (b *Broker) passDenied(list []*broadcast.Broadcast) {
+// passDenied lets sessions pass the new broadcasts that their permissions deny; see auth_absent.go.
+func (b *Broker) passDenied(list []*fanout.Broadcast) {
 	if !b.access.HasAuthorizer() {
 		return
 	}
 	q := &b.broadcasts
-	isOld := func(bc *broadcast.Broadcast) bool { return bc.Number <= q.reviewed }
+	isOld := func(bc *fanout.Broadcast) bool { return bc.Number <= q.reviewed }
 	fresh := slices.DeleteFunc(routedHere(list), isOld)
 	for _, bc := range fresh {
 		q.reviewed = max(q.reviewed, bc.Number)
@@ -236,19 +234,19 @@ func (b *Broker) passDenied(list []*broadcast.Broadcast) {
 }
 
 // routedHere returns those of a list that were not read from a store.
-func routedHere(list []*broadcast.Broadcast) []*broadcast.Broadcast {
-	isRead := func(bc *broadcast.Broadcast) bool { return !bc.RightsEpoch.Set }
+func routedHere(list []*fanout.Broadcast) []*fanout.Broadcast {
+	isRead := func(bc *fanout.Broadcast) bool { return !bc.RightsEpoch.Set }
 	return slices.DeleteFunc(slices.Clone(list), isRead)
 }
 
 // passedBroadcasts returns those of a list before which no matching session lies. It also has the
-// outdated rights of the other sessions checked; see auth_absent.go.
-func (b *Broker) passedBroadcasts(list []*broadcast.Broadcast, overflows bool,
-) map[*broadcast.Broadcast]bool {
+// outdated permissions of the other sessions checked; see auth_absent.go.
+func (b *Broker) passedBroadcasts(list []*fanout.Broadcast, overflows bool,
+) map[*fanout.Broadcast]bool {
 	q := &b.broadcasts
 	first := make(map[string]uint64) // the least position, by filter
 	var outdated []string
-	stamp := rights.StampOf(b.access.Epoch().Now())
+	stamp := access.StampOf(b.access.Epoch().Now())
 	lastRouted := b.lastByFilter(routedHere(list))
 	for filter := range b.lastByFilter(list) {
 		last := lastRouted[filter]
@@ -277,7 +275,7 @@ func (b *Broker) passedBroadcasts(list []*broadcast.Broadcast, overflows bool,
 			firstByTopic[topic] = min(firstByTopic[topic], first[filter])
 		}
 	}
-	passed := make(map[*broadcast.Broadcast]bool)
+	passed := make(map[*fanout.Broadcast]bool)
 	for _, bc := range list {
 		awaitsCopy := expectsCopies && (bc.FailedAt != 0 || bc.ReroutedAt != 0)
 		if !awaitsCopy && bc.Number <= firstByTopic[bc.Msg.TopicName] {

@@ -21,11 +21,6 @@ var errOnlyReserve = &errs.Error{
 // Memory returns the Budget of WithMemoryLimit. Without a limit it refuses nothing.
 func (b *Broker) Memory() *memory.Budget { return b.memory }
 
-// lacksMemoryForSession reports whether a new session is refused. The program's own never are.
-func (b *Broker) lacksMemoryForSession(c *Conn, settings *ConnectSettings) bool {
-	return c.local == nil && settings.SessionExpiryInterval > 0 && b.limits.RefusesLasting()
-}
-
 // lacksMemoryForSubscription reports whether a new subscription is refused. Those of sessions that
 // are restored or moved never are. The caller holds s.mu.
 func (s *Session) lacksMemoryForSubscription(filter string) bool {

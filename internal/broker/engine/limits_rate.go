@@ -6,16 +6,16 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/access"
-	"github.com/shoalmq/shoal/internal/broker/admission"
-	"github.com/shoalmq/shoal/internal/broker/tenancy"
+	"github.com/shoalmq/shoal/internal/broker/limits"
+	"github.com/shoalmq/shoal/internal/state/naming"
 	"github.com/shoalmq/shoal/packets"
 )
 
 // countConnection counts a new connection. It returns false if the connection must be closed at
 // once.
 func (c *Conn) countConnection() bool {
-	c.ticket = new(admission.Ticket)
-	if admission.IsSurplus(c.nc) {
+	c.ticket = new(limits.ConnectionTicket)
+	if limits.IsSurplus(c.nc) {
 		c.b.connLimits.RefuseSurplus(c.ticket)
 		return true
 	}
@@ -51,24 +51,24 @@ func (c *Conn) uncountConnection() {
 // limitPrincipal counts the connection for its Principal, and fails if the Principal has too
 // many. The same name in two tenants is that of two users.
 func (c *Conn) limitPrincipal(p *access.Principal) error {
-	client := admission.UserClient{ClientID: c.clientID}
+	client := limits.UserClient{ClientID: c.clientID}
 	if p.Name != "" {
-		client.User = tenancy.Prefix(p.Tenant) + p.Name
+		client.User = naming.TenantPrefix(p.Tenant) + p.Name
 	}
 	return c.b.connLimits.Identify(c.ticket, client, time.Now())
 }
 
-// admitForUser fails if the Principal has a limit of connections, and no room for this one.
+// admitForUser fails if the Principal has a limit of connections, and no space for this one.
 func (c *Conn) admitForUser(ctx context.Context) error {
 	p := c.principal
 	if p.Limits == nil || p.Limits.Connections <= 0 || p.Name == "" {
 		return nil
 	}
-	client := admission.UserClient{
-		User: tenancy.Prefix(p.Tenant) + p.StoredName(), ClientID: c.clientID,
+	client := limits.UserClient{
+		User: naming.TenantPrefix(p.Tenant) + p.StoredName(), ClientID: c.clientID,
 	}
 	if !c.b.userLimits.Enter(ctx, client, p.Limits.Connections) {
-		return admission.UserIsFull(p.Name, p.Limits.Connections)
+		return limits.UserIsFull(p.Name, p.Limits.Connections)
 	}
 	c.ensureExtras().counted = &client
 	return nil
@@ -76,7 +76,7 @@ func (c *Conn) admitForUser(ctx context.Context) error {
 
 // takeRates sets the limiters of the connection: its own, from the Authenticator or from r, and
 // that of its listener. r may be nil.
-func (c *Conn) takeRates(r *admission.RateLimiters) {
+func (c *Conn) takeRates(r *limits.RateLimiters) {
 	c.rates = r
 	rate := r.Limiters(c.readExtras().ownRate, *c.listener)
 	if rate != nil || c.extras != nil {
@@ -89,8 +89,8 @@ func (c *Conn) takeRates(r *admission.RateLimiters) {
 func (c *Conn) applyRateLimits(batch *Batch, size int) *refusal {
 	var wait time.Duration
 	for _, l := range c.extras.rate {
-		mayWait := l.Limit().Action == admission.RateWait ||
-			(l.Limit().Action == admission.RateRefuse && c.version < packets.V5)
+		mayWait := l.Limit().Action == limits.RateWait ||
+			(l.Limit().Action == limits.RateRefuse && c.version < packets.V5)
 		w, ok := l.Allow(size, mayWait, batch.now)
 		if ok {
 			wait = max(wait, w)
@@ -98,7 +98,7 @@ func (c *Conn) applyRateLimits(batch *Batch, size int) *refusal {
 		}
 		return &refusal{
 			code: packets.QuotaExceeded, reason: l.Limit().Text(), drop: metrics.DropRateLimited,
-			disconnects: l.Limit().Action == admission.RateDisconnect,
+			disconnects: l.Limit().Action == limits.RateDisconnect,
 		}
 	}
 	if wait > 0 {

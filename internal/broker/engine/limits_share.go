@@ -13,12 +13,11 @@ import (
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/broker/backlog"
-	"github.com/shoalmq/shoal/internal/broker/quota"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/store/kv"
 )
 
-// Package backlog decides when space is taken back from offline clients. This file finds their
+// limits.Backlog decides when space is taken back from offline clients. This file finds their
 // queues on all nodes, and drops the messages.
 
 const (
@@ -34,10 +33,10 @@ const (
 	surveyTimeout = 5 * time.Second
 )
 
-// spaceSharing implements backlog.Queues.
+// spaceSharing implements limits.BacklogQueues.
 type spaceSharing struct {
 	b         *Broker
-	file      backlog.RoomFile
+	file      limits.CapacityFile
 	takenBack atomic.Int64
 	// turn has an element while a queue is being shortened. Two nodes may ask for the same queue.
 	turn    chan struct{}
@@ -49,7 +48,7 @@ func (sh *spaceSharing) init(b *Broker) {
 }
 
 // UseRoomFile gives a node that does not serve yet a place on its own disk for the free space.
-func (b *Broker) UseRoomFile(f backlog.RoomFile) { b.space.file = f }
+func (b *Broker) UseRoomFile(f limits.CapacityFile) { b.space.file = f }
 
 // run runs until the broker stops.
 func (sh *spaceSharing) run() {
@@ -65,7 +64,7 @@ func (sh *spaceSharing) run() {
 
 // noteGrowth is called after the queue has taken a published message. The caller holds s.mu.
 func (s *Session) noteGrowth(cost int) {
-	if s.limits.Core.Overflow.Bytes && !s.isStream() {
+	if s.limits.Core.Overflow.Bytes && s.stream() == nil {
 		s.b.backlog.Grew(int64(s.queue.Bytes() - cost))
 	}
 }
@@ -80,15 +79,15 @@ func (s *Session) mayLoseSpace() bool {
 // The caller holds s.mu.
 func (s *Session) ownBytes() int64 { return int64(s.queue.Bytes() - s.queue.ListedBytes()) }
 
-// Survey implements backlog.Queues.
-func (sh *spaceSharing) Survey(ctx context.Context, floor int64) (backlog.Survey, error) {
+// Survey implements limits.BacklogQueues.
+func (sh *spaceSharing) Survey(ctx context.Context, floor int64) (limits.BacklogSurvey, error) {
 	var nodes []string
 	if cl := sh.b.cluster; cl != nil && cl.HasLevel(sharingLevel) {
 		nodes = cl.OtherMembers()
 	}
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
-	parts, failures := make([]backlog.Survey, len(nodes)), make([]error, len(nodes))
+	parts, failures := make([]limits.BacklogSurvey, len(nodes)), make([]error, len(nodes))
 	var asking sync.WaitGroup
 	for i, node := range nodes {
 		asking.Go(func() {
@@ -111,27 +110,29 @@ func (sh *spaceSharing) Survey(ctx context.Context, floor int64) (backlog.Survey
 	return all, errors.Join(failures...)
 }
 
-func (sh *spaceSharing) surveyHere(floor int64) backlog.Survey {
+func (sh *spaceSharing) surveyHere(floor int64) limits.BacklogSurvey {
 	b := sh.b
-	survey := backlog.Survey{
-		Bytes: b.totals.UsedByAll(quota.QueuedBytes), TakenBack: sh.takenBack.Load(),
+	survey := limits.BacklogSurvey{
+		Bytes: b.totals.UsedByAll(limits.QueuedBytes), TakenBack: sh.takenBack.Load(),
 	}
-	if b.totals.Whole.Used(quota.QueuedBytes) <= floor {
+	if b.totals.Whole.Used(limits.QueuedBytes) <= floor {
 		return survey
 	}
-	var long []quota.ClientQueue
+	var long []limits.ClientQueue
 	for q := range b.sessions.queues() {
 		if q.Bytes > floor {
 			long = append(long, q.ClientQueue)
 		}
 	}
-	slices.SortFunc(long, func(x, y quota.ClientQueue) int { return cmp.Compare(y.Bytes, x.Bytes) })
+	slices.SortFunc(long, func(x, y limits.ClientQueue) int {
+		return cmp.Compare(y.Bytes, x.Bytes)
+	})
 	now := b.Nano()
 	for _, q := range long[:min(len(long), maxSurveyed)] {
 		if s := b.sessions.Peek(q.ClientID); s != nil {
 			s.Visit(func() {
 				if s.mayLoseSpace() {
-					survey.Long = append(survey.Long, backlog.Queue{
+					survey.Long = append(survey.Long, limits.BacklogQueue{
 						ClientID: q.ClientID, Bytes: q.Bytes,
 						OfflineFor: time.Duration(max(0, now-cmp.Or(s.disconnectedAt, now))),
 					})
@@ -151,7 +152,7 @@ func (sh *spaceSharing) serveSurvey(_ context.Context, _ string, request []byte)
 	return appendSurvey(nil, sh.surveyHere(floor)), nil
 }
 
-func appendSurvey(b []byte, s backlog.Survey) []byte {
+func appendSurvey(b []byte, s limits.BacklogSurvey) []byte {
 	b = codec.AppendUint(codec.AppendUint(b, uint64(max(0, s.Bytes))), uint64(s.TakenBack))
 	for _, q := range s.Long {
 		b = codec.AppendUint(appendQueueSize(b, q.ClientID, q.Bytes), uint64(q.OfflineFor))
@@ -159,11 +160,11 @@ func appendSurvey(b []byte, s backlog.Survey) []byte {
 	return b
 }
 
-func readSurvey(answer []byte, node string) (backlog.Survey, error) {
+func readSurvey(answer []byte, node string) (limits.BacklogSurvey, error) {
 	r := codec.NewReader(answer)
-	s := backlog.Survey{Bytes: readSize(r), TakenBack: readSize(r)}
+	s := limits.BacklogSurvey{Bytes: readSize(r), TakenBack: readSize(r)}
 	for r.More() {
-		s.Long = append(s.Long, backlog.Queue{
+		s.Long = append(s.Long, limits.BacklogQueue{
 			Node: node, ClientID: r.String(), Bytes: readSize(r),
 			OfflineFor: time.Duration(readSize(r)),
 		})
@@ -177,8 +178,8 @@ func appendQueueSize(b []byte, clientID string, bytes int64) []byte {
 
 func readSize(r *codec.Reader) int64 { return int64(min(r.Uint(), math.MaxInt64)) }
 
-// Shorten implements backlog.Queues.
-func (sh *spaceSharing) Shorten(ctx context.Context, q backlog.Queue, to int64) bool {
+// Shorten implements limits.BacklogQueues.
+func (sh *spaceSharing) Shorten(ctx context.Context, q limits.BacklogQueue, to int64) bool {
 	ctx, cancel := context.WithTimeout(ctx, 2*reclaimTimeout)
 	defer cancel()
 	if q.Node == "" {
@@ -215,7 +216,7 @@ func (sh *spaceSharing) shortenHere(ctx context.Context, clientID string, to int
 	dropped := s.dropUnsent(ctx, unsentDrop{
 		bytes: s.ownBytes() - to, reason: metrics.DropQueueFull, while: s.mayLoseSpace,
 	})
-	s.mu.Unlock()
+	s.unlock()
 	sh.takenBack.Add(dropped)
 	if dropped > 0 && sh.warning.Due(time.Minute) {
 		sh.b.log.Warn("the store is short of space, so offline clients with more than an equal share "+
@@ -224,16 +225,16 @@ func (sh *spaceSharing) shortenHere(ctx context.Context, clientID string, to int
 	return dropped > 0
 }
 
-// Grown implements backlog.Queues.
+// Grown implements limits.BacklogQueues.
 func (sh *spaceSharing) Grown() {
-	if own := &sh.b.own; own.full.Any() {
+	if own := &sh.b.system; own.full.Any() {
 		for _, s := range slices.Concat(own.all(), own.allProtected()) {
 			s.ReviewRoom()
 		}
 	}
 }
 
-// roomRecord is the backlog.RoomFile in the Storage, if there is one.
+// roomRecord is the limits.CapacityFile in the Storage, if there is one.
 type roomRecord struct{ b *Broker }
 
 func (r roomRecord) LoadRoom(ctx context.Context) (int64, error) {

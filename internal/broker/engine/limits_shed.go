@@ -1,18 +1,18 @@
 package engine
 
 import (
+	"math"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/broker/health"
 	"github.com/shoalmq/shoal/internal/broker/limits"
-	"github.com/shoalmq/shoal/internal/broker/quota"
-	"github.com/shoalmq/shoal/internal/broker/shedding"
+	"github.com/shoalmq/shoal/internal/broker/sweeps"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 )
 
-// Package shedding decides who pays when the clients together hold too much memory. This file
+// limits.Shedder decides who pays when the clients together hold too much memory. This file
 // measures the sessions, and takes the steps.
 
 const (
@@ -27,8 +27,8 @@ func (b *Broker) shed() {
 	if !b.memory.AwaitNeed(b.life) {
 		return
 	}
-	var shedder shedding.Shedder[*Session]
-	for syncx.Sleep(b.life, shedding.Interval) {
+	var shedder limits.Shedder[*Session]
+	for syncx.Sleep(b.life, limits.ShedInterval) {
 		used, limit := b.memory.Now()
 		if limit == 0 { // it has been removed
 			b.limits.SetShortage(false, false)
@@ -37,13 +37,13 @@ func (b *Broker) shed() {
 		if !shedder.IsDue(used, b.memory.Live(), limit, b.memory.Over()) {
 			continue
 		}
-		var all shedding.Holdings[*Session]
+		var all limits.Holdings[*Session]
 		pages := b.PagesQueues()
-		for _, s := range b.sessions.allLive() {
+		for _, s := range b.sessions.liveClients() {
 			s.measure(&all, pages)
 		}
-		steps := shedder.Decide(&all, shedding.Memory{
-			Limit: b.memory.Limit(), QueuedLimit: b.totals.Whole.Limit(quota.QueuedBytes),
+		steps := shedder.Decide(&all, limits.ShedMemory{
+			Limit: b.memory.Limit(), QueuedLimit: b.totals.Whole.Limit(limits.QueuedBytes),
 			InReserve: b.memory.InReserve(), IsOver: b.memory.Over(),
 		}, time.Now())
 		b.limits.SetShortage(steps.IsShort, steps.HoldsBackLarge)
@@ -61,14 +61,14 @@ func (b *Broker) shed() {
 }
 
 // measure adds the session of a client to all. pages is Broker.PagesQueues.
-func (s *Session) measure(all *shedding.Holdings[*Session], pages bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (s *Session) measure(all *limits.Holdings[*Session], pages bool) {
+	s.lock()
+	defer s.unlock()
 	c := s.conn
-	if s.own != nil || c != nil && c.local != nil {
+	if c != nil && c.local != nil {
 		return
 	}
-	h := shedding.Holder[*Session]{
+	h := limits.Holder[*Session]{
 		Session: s, Pages: pages && s.isPersistent(), IsProtected: s.isProtected(),
 		IsLasting: s.expiry > 0,
 	}
@@ -86,49 +86,43 @@ func (s *Session) measure(all *shedding.Holdings[*Session], pages bool) {
 	all.Add(h)
 }
 
-// dropPart takes step 1, with the fields of a shedding.Cut.
+// dropPart takes step 1, with the fields of a limits.ShedCut.
 func (s *Session) dropPart(part float64, queuedBytes int64, pages bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.lock()
+	defer s.unlock()
 	if c := s.conn; c != nil {
 		c.mu.Lock()
 		c.qos0.DropPart(part, s.dropSlow)
 		c.mu.Unlock()
 	}
-	if pages || s.isProtected() || !s.mayDrop() {
+	if pages || s.isProtected() || s.mayRemove() != nil {
 		return
 	}
-	s.dropInMemory(health.Cause{Limit: health.Memory}, func(e *core.Entry) bool {
+	isDropped := func(e *core.Entry) bool {
 		if queuedBytes <= 0 || !e.IsDroppable() {
 			return false
 		}
-		queuedBytes -= shedding.MemoryOf(e.Msg)
+		queuedBytes -= limits.MemoryOf(e.Msg)
 		return true
-	})
+	}
+	s.queue.sweepMemory(&sweeps.Sweep{
+		Reason: metrics.DropBrokerFull, Cause: limits.Cause{Limit: limits.CauseMemory},
+		Decide: sweeps.If(isDropped, sweeps.Drop),
+	}, math.MaxUint64)
 }
 
 func (s *Session) disconnectForMemory() {
-	s.mu.Lock()
-	c := s.conn
-	s.mu.Unlock()
-	if c != nil && c.closing.Load() == nil {
+	if c := s.currentConn(); c != nil && c.closing.Load() == nil {
 		c.kick(closeReason{code: packets.QuotaExceeded, reason: reasonHoldsMemory})
 		c.logger().Warn("a client is disconnected, because too much waits on its connection",
-			"setting", health.MemorySetting)
+			"setting", metrics.MemorySetting)
 	}
-}
-
-// lacksMemoryForPage reports whether step 4 holds back the paged entries. The caller holds s.mu.
-func (s *Session) lacksMemoryForPage() bool {
-	paged := s.queue.Paged()
-	return s.b.limits.HoldsBackLarge() && s.own == nil &&
-		paged.Bytes/limits.LargeMessage > paged.Len
 }
 
 // countReadBuffer updates Conn.buffered after the reader's buffer has changed.
 func (c *Conn) countReadBuffer() {
 	size := c.rd.BufferSize()
-	if size <= shedding.HarmlessBytes {
+	if size <= limits.HarmlessBytes {
 		size = 0
 	}
 	if change := size - c.readExtras().readBuffer; change != 0 {

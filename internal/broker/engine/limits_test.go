@@ -14,8 +14,6 @@ import (
 	"github.com/shoalmq/shoal/internal/base/memory"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/limits"
-	"github.com/shoalmq/shoal/internal/broker/phase"
-	"github.com/shoalmq/shoal/internal/broker/quota"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
@@ -132,22 +130,22 @@ func TestIncompletePacketsAreBoundedByTheMemoryLimit(t *testing.T) {
 	})
 }
 
-// A session counts for the tenant that its ClientID names, also if 0.9 has stored another one with
+// A session counts for the tenant that its ClientID names, even if 0.9 has stored another one with
 // it, and after its end for nobody.
 func TestSessionCountsForTheTenantOfItsClientID(t *testing.T) {
 	b := New(Config{})
 	s := b.newSession("$shoal/tenant/acme/s")
 	s.setCreator(fsm.Creator{Known: true, Name: "ann", Tenant: "by-name"})
-	s.enter(phase.Owned)
+	s.enter(PhaseOwned)
 	_, err := s.subscribe(&Subscription{s: s, filter: "t", qos: 1}, decision{})
 	require.NoError(t, err)
 	s.queue.Resume(core.Entry{Msg: &core.Message{TopicName: "t"}, QoS: 1})
 	s.countInQuota()
 	b.sessions.put(s)
-	used := func(a *quota.Account) [3]int64 {
+	used := func(a *limits.Account) [3]int64 {
 		return [3]int64{
-			a.Used(quota.Sessions), a.Used(quota.Subscriptions),
-			a.Used(quota.QueuedBytes),
+			a.Used(limits.Sessions), a.Used(limits.Subscriptions),
+			a.Used(limits.QueuedBytes),
 		}
 	}
 	all := [3]int64{1, 1, int64(s.queue.Bytes())}

@@ -5,19 +5,18 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/broker/health"
-	"github.com/shoalmq/shoal/internal/broker/phase"
-	"github.com/shoalmq/shoal/internal/broker/quota"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/state/fsm"
+	"github.com/shoalmq/shoal/internal/state/naming"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 )
 
 // totals counts what all sessions use together, and the sessions of each tenant.
 type totals struct {
-	quota.Accounts
-	expiring atomic.Bool                       // see Broker.expireInMemory
-	debtors  *syncx.SetBatcher[*quota.Account] // those that have borrowed room
+	limits.Accounts
+	expiring atomic.Bool                        // see Broker.expireInMemory
+	debtors  *syncx.SetBatcher[*limits.Account] // those that have borrowed room
 }
 
 var errTooManySessions = &errs.Error{
@@ -25,13 +24,13 @@ var errTooManySessions = &errs.Error{
 	Reason:     "there are as many sessions as the server allows",
 }
 
-// mayCreateSession reports whether there is room for the session of a client that has none. The
+// mayCreateSession reports whether there is space for the session of a client that has none. The
 // limits of its tenant have been checked when it took its place.
 func (b *Broker) mayCreateSession(clientID string) bool {
-	if isReserved(clientID) || b.totals.Whole.Room(quota.Sessions, 1) {
+	if naming.IsReserved(clientID) || b.totals.Whole.Room(limits.Sessions, 1) {
 		return true
 	}
-	b.totals.Whole.Refuse(quota.Sessions)
+	b.totals.Whole.Refuse(limits.Sessions)
 	return false
 }
 
@@ -46,12 +45,9 @@ func (s *Session) countNewInQuota(replaces bool) bool {
 }
 
 // openAccount returns the account in which the session counts.
-func (s *Session) openAccount() *quota.Account {
-	if s.isStream() {
-		return &s.b.totals.Streams
-	}
-	if s.own != nil {
-		return &s.b.totals.Own
+func (s *Session) openAccount() *limits.Account {
+	if s.system != nil {
+		return s.system.account()
 	}
 	return s.b.totals.Open(s.tenant())
 }
@@ -65,9 +61,7 @@ func (s *Session) countInQuota() {
 	if !s.charge.IsOpen() {
 		s.charge.Open(s.openAccount())
 	}
-	if s.own != nil {
-		s.beginOwn()
-	}
+	s.system.open()
 	s.reviewProtection()
 	s.updateQueuedBytes()
 }
@@ -77,25 +71,22 @@ func (s *Session) removeFromQuota() {
 	if !s.charge.Close(&s.b.totals.Accounts) {
 		return
 	}
-	if s.own != nil {
-		s.endOwn()
-	}
+	s.system.close()
 	s.reviewProtection()
 }
 
-// updateQueuedBytes updates the count of queued bytes after the queue has changed. The caller holds
-// s.mu.
+// updateQueuedBytes updates the count of queued bytes. It is the step dueCount.
 func (s *Session) updateQueuedBytes() {
 	bytes, listed := s.queue.Bytes(), s.queue.ListedBytes()
-	if s.phase == phase.Transferring && s.countsAtNextOwner() {
+	if s.phase == PhaseTransferring && s.countsAtNextOwner() {
 		bytes, listed = 0, 0
 	}
 	if s.isProtected() {
 		bytes, listed = 0, 0
 		s.reviewRoom()
 	}
-	if s.charge.SetQueue(bytes, listed) && s.own != nil {
-		s.ownChanged()
+	if s.charge.SetQueue(bytes, listed) && s.system != nil {
+		s.system.sizeChanged()
 	}
 }
 
@@ -104,10 +95,13 @@ func (s *Session) updateQueuedBytes() {
 // at half of its limit. The caller holds s.mu.
 func (s *Session) countsAtNextOwner() bool { return s.charge.HasShare() && s.isMoving() }
 
-// queueChanged is updateQueuedBytes after a single entry. Without a limit, it leaves that to a
-// sendQueuedNow that is due, because all processors share the counter. The caller holds s.mu.
+// queueChanged is called when entries have entered or left the queue. It counts them at once if a
+// limit may decide about the next entry. Otherwise that can wait for the end of the batch, which is
+// cheaper, because all processors share the counter. The caller holds s.mu.
 func (s *Session) queueChanged() {
-	if s.conn == nil || !s.conn.sendDue.Load() || s.refusing() != nil || s.hasQueuedBytesLimit() {
+	s.mark(entriesChanged)
+	if s.conn == nil || s.refusing() != nil || s.hasQueuedBytesLimit() {
+		s.takeDue(dueCount)
 		s.updateQueuedBytes()
 	}
 }
@@ -119,12 +113,12 @@ func (s *Session) hasQueuedBytesLimit() bool {
 }
 
 // keepsUp reports whether the client is connected, and has a short queue. A shared limit always has
-// room for such a client. The caller holds s.mu.
+// space for such a client. The caller holds s.mu.
 func (s *Session) keepsUp() bool { return s.conn != nil && s.queue.Len() < int(s.limits.InFlight) }
 
 // deniedBy returns the account whose limit of QueuedBytes keeps a message out of the queue, or nil.
-// borrows is that of quota.Account.Denier. The caller holds s.mu.
-func (s *Session) deniedBy(cost int, isListed bool) (denier *quota.Account, borrows bool) {
+// borrows is that of limits.Account.Denier. The caller holds s.mu.
+func (s *Session) deniedBy(cost int, isListed bool) (denier *limits.Account, borrows bool) {
 	if s.keepsUp() {
 		return nil, false
 	}
@@ -149,11 +143,11 @@ func (s *Session) roomFor(batch *Batch, e *core.Entry) bool {
 		s.b.expireInMemory()
 	}
 	if denier != nil {
-		denier.Refuse(quota.QueuedBytes)
-		batch.dropCause = health.OfAccount(denier)
+		denier.Refuse(limits.QueuedBytes)
+		batch.dropCause = limits.CauseOfAccount(denier)
 		return false
 	}
-	// A redelivered message gives its room back in the queue of the other member. A message that
+	// A redelivered message gives its space back in the queue of the other member. A message that
 	// the session's own limits drop needs none.
 	if borrows && !batch.routed.groupsOnly && !s.queue.Full(m) {
 		s.charge.Account().Borrow(int64(m.Cost()), s.b.totals.debtors.Add)

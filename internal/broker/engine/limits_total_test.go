@@ -7,8 +7,6 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/broker/limits"
-	"github.com/shoalmq/shoal/internal/broker/quota"
-	"github.com/shoalmq/shoal/internal/broker/takeover"
 	core "github.com/shoalmq/shoal/internal/state/session"
 )
 
@@ -27,8 +25,8 @@ func TestQueuedBytesCatchUp(t *testing.T) {
 		s.setOnline(true)
 		s.conn.sendDue.Store(true)
 		require.True(t, s.queue.Push(core.Entry{Msg: m, QoS: 1}))
-		then(s)
-		require.EqualValues(t, m.Cost(), b.totals.Whole.Used(quota.QueuedBytes), name)
+		s.Visit(func() { then(s) })
+		require.EqualValues(t, m.Cost(), b.totals.Whole.Used(limits.QueuedBytes), name)
 	}
 }
 
@@ -40,7 +38,8 @@ func TestDropAtASharedLimitMovesWithTheSession(t *testing.T) {
 	defer func() { require.NoError(t, b.Shutdown(t.Context())) }()
 	s := b.newSession("client")
 	s.countInQuota()
-	s.ensureExtras().offered = new(takeover.Offer)
+	s.place = &Place{s: s}
+	s.place.ensureTransit().offered = new(offer)
 	batch := b.NewBatch()
 	defer batch.Release()
 	m := &core.Message{
@@ -48,5 +47,5 @@ func TestDropAtASharedLimitMovesWithTheSession(t *testing.T) {
 	}
 	admitted, _ := s.admit(batch, &core.Entry{Msg: m, QoS: 1})
 	require.False(t, admitted)
-	require.Equal(t, []MsgID{m.ID}, takeover.ReadDropped(codec.NewReader(s.extras.offered.AppendDropped(nil))))
+	require.Equal(t, []MsgID{m.ID}, readDropped(codec.NewReader(s.place.transit().offered.appendDropped(nil))))
 }

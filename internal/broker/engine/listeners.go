@@ -6,13 +6,13 @@ import (
 	"errors"
 	"net"
 
-	"github.com/shoalmq/shoal/internal/broker/listeners"
-	"github.com/shoalmq/shoal/internal/transport/pipe"
+	"github.com/shoalmq/shoal/internal/broker/lifecycle"
 	"github.com/shoalmq/shoal/internal/transport/poll"
+	"github.com/shoalmq/shoal/internal/transport/wire"
 )
 
 // Listeners returns the listeners.
-func (b *Broker) Listeners() *listeners.Set { return b.listeners }
+func (b *Broker) Listeners() *lifecycle.Listeners { return b.listeners }
 
 // ServedConn is the listener's name for connections of Broker.ServeConn.
 const ServedConn = "served-conn"
@@ -22,7 +22,8 @@ func (b *Broker) Serve(nc net.Conn, listener string) {
 	b.serve(b.cfg.FileReserve.Admit(nc), listener, false)
 }
 
-// ServeConn serves a connection that the program has accepted. It closes nc if it fails.
+// ServeConn serves a connection that the application has accepted. It closes nc if it
+// fails.
 func (b *Broker) ServeConn(nc net.Conn) error {
 	if err := b.listeners.Accepting(); err != nil {
 		return errors.Join(err, nc.Close())
@@ -34,18 +35,18 @@ func (b *Broker) ServeConn(nc net.Conn) error {
 // InProcess is the name of the listener for connections of Dial.
 const InProcess = "inprocess"
 
-// Dial connects to the broker without using the network. The program speaks MQTT over the
-// connection, like any client. The name of the connection's listener is "inprocess".
+// Dial connects to the broker without using the network. The application speaks MQTT over
+// the connection, like any client. The name of the connection's listener is "inprocess".
 func (b *Broker) Dial(ctx context.Context) (net.Conn, error) {
 	if err := cmp.Or(ctx.Err(), b.AwaitRunning(ctx), b.listeners.Accepting()); err != nil {
 		return nil, err
 	}
-	client, server := pipe.New(InProcess)
+	client, server := wire.Pipe(InProcess)
 	b.serve(server, InProcess, false)
 	return client, nil
 }
 
-// serve begins to serve a connection. If foreign is set, methods of nc may block.
+// serve starts to serve a connection. If foreign is set, methods of nc may block.
 func (b *Broker) serve(nc net.Conn, listener string, foreign bool) {
 	b.serveConn(NewConn(b, nc, listener), foreign)
 }

@@ -2,11 +2,13 @@ package engine
 
 import (
 	"github.com/shoalmq/shoal/internal/base/ack"
+	"github.com/shoalmq/shoal/internal/base/metrics"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 )
 
-// Message is an Application Message as hooks and the program see it. See shoal.Message.
+// Message is an Application Message as hooks and the application see it. See
+// shoal.Message.
 type Message struct {
 	TopicName       string
 	Payload         []byte
@@ -14,11 +16,20 @@ type Message struct {
 	Retain          bool
 	Properties      packets.Properties
 	Publisher       string
+	User            string // the root package clears it in the messages of the application
+	OnBehalfOf      string // the ClientID of a client whose message the application publishes
 	Durability      ack.Durability
 	needsSubscriber bool // see PublishRequest
 }
 
 func (m *Message) size() int { return core.SizeOf(m.TopicName, m.Payload, &m.Properties) }
+
+// dropped returns the event for a drop or a refusal of the message.
+func (m *Message) dropped(clientID string, reason metrics.DropReason) metrics.DroppedEvent {
+	return metrics.DroppedEvent{
+		ClientID: clientID, TopicName: m.TopicName, QoS: m.QoS, Reason: reason,
+	}
+}
 
 // storedSize is size for a message that may have to be stored, and otherwise 0.
 func (m *Message) storedSize() int {
@@ -39,7 +50,7 @@ type MsgID = core.ID
 func MessageOf(m *core.Message, now int64) Message {
 	pub := Message{
 		TopicName: m.TopicName, Payload: m.Payload, QoS: m.QoS, Retain: m.Retain,
-		Publisher: m.Publisher,
+		Publisher: m.Publisher, User: m.User,
 	}
 	if m.Properties != nil {
 		pub.Properties = *m.Properties

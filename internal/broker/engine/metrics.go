@@ -1,12 +1,16 @@
 package engine
 
 import (
+	"maps"
+	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
-	"github.com/shoalmq/shoal/internal/broker/quota"
-	"github.com/shoalmq/shoal/internal/broker/sys"
+	"github.com/shoalmq/shoal/internal/broker/limits"
+	"github.com/shoalmq/shoal/internal/broker/monitor"
+	"github.com/shoalmq/shoal/internal/state/naming"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -22,17 +26,17 @@ func (b *Broker) Metrics() metrics.Snapshot {
 	for _, n := range b.waiting.Counts() {
 		m.WaitingPublishers += n
 	}
-	m.QueuedBytes = b.totals.UsedByAll(quota.QueuedBytes)
-	for _, s := range b.own.allProtected() { // these count for no shared limit
+	m.QueuedBytes = b.totals.UsedByAll(limits.QueuedBytes)
+	for _, s := range b.system.allProtected() { // these count for no shared limit
 		s.Visit(func() { m.QueuedBytes += int64(s.queueSize().Bytes) })
 	}
 	m.BacklogBytes, m.BacklogLimit = b.backlog.Reported()
-	m.RetainedBytes = b.totals.Whole.Used(quota.RetainedBytes)
+	m.RetainedBytes = b.totals.Whole.Used(limits.RetainedBytes)
 	m.TableRecords, m.TableBytes = b.tables.Total()
-	m.SessionSubscriptions = int(b.totals.UsedByAll(quota.Subscriptions) +
-		b.totals.Streams.Used(quota.Subscriptions))
+	m.SessionSubscriptions = int(b.totals.Whole.Used(limits.Subscriptions))
 	d := b.depths.of(&b.sessions)
 	m.QueuedMessages = d.all
+	m.QueuedBytes = max(0, m.QueuedBytes-int64(d.deadLetterBytes))
 	m.LongestQueue = d.longest
 	m.FullestQueue = d.fullest
 	m.Refused = b.limits.Refused()
@@ -55,6 +59,7 @@ type queueDepths struct {
 type depths struct {
 	all, inFlight, bytes, longest int
 	fullest                       float64
+	deadLetterBytes               int // these wait for nobody, so the other fields leave them out
 }
 
 func (d *depths) add(size, limit core.Size) {
@@ -77,10 +82,14 @@ func (d *queueDepths) of(sessions *Sessions) (now depths) {
 	}
 	d.mu.Unlock()
 	for _, s := range sessions.allLive() {
-		if s.isStream() { // its messages wait for nobody
+		if s.stream() != nil { // its messages wait for nobody
 			continue
 		}
 		s.Visit(func() {
+			if strings.HasPrefix(s.clientID, naming.DeadLettersPrefix) {
+				now.deadLetterBytes += s.queueSize().Bytes
+				return
+			}
 			now.inFlight += s.queue.InFlight()
 			now.add(core.Size(s.queueSize()), s.queueLimit())
 		})
@@ -105,10 +114,7 @@ func (d *queueDepths) of(sessions *Sessions) (now depths) {
 // shared.
 func (b *Broker) countSubscriptions() (all, shared int) {
 	b.groups.mu.Lock()
-	groups := make([]*Group, 0, len(b.groups.byName))
-	for _, g := range b.groups.byName {
-		groups = append(groups, g)
-	}
+	groups := slices.Collect(maps.Values(b.groups.byName))
 	b.groups.mu.Unlock()
 	for _, g := range groups {
 		shared += g.Count().All
@@ -123,8 +129,8 @@ func (b *Broker) QueueSize(clientID string) (messages, bytes int) {
 	if s == nil {
 		return 0, 0
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.lock()
+	defer s.unlock()
 	missed := s.missedSize()
 	return s.queue.Len() + missed.Len, s.queue.Bytes() + missed.Bytes
 }
@@ -134,17 +140,17 @@ type sysSource Broker
 
 func (s *sysSource) Snapshot() metrics.Snapshot { return (*Broker)(s).Metrics() }
 
-func (s *sysSource) Totals() sys.Totals {
+func (s *sysSource) Totals() monitor.SysTotals {
 	b := (*Broker)(s)
 	d := b.depths.of(&b.sessions)
 	all, shared := b.countSubscriptions()
-	return sys.Totals{
+	return monitor.SysTotals{
 		Node: b.NodeName(), InFlight: d.inFlight, Queued: d.all, QueuedBytes: d.bytes,
 		Subscriptions: all, Shared: shared,
 	}
 }
 
-func (s *sysSource) Publish(values []sys.TopicValue) {
+func (s *sysSource) Publish(values []monitor.SysValue) {
 	b := (*Broker)(s)
 	batch := b.NewBatch()
 	defer batch.Release()
@@ -152,5 +158,58 @@ func (s *sysSource) Publish(values []sys.TopicValue) {
 		p := packets.Publish{TopicName: v.Topic, Payload: []byte(v.Text), Retain: true}
 		batch.routed.begin(&p, "", nil, batch)
 		b.routeHere(batch)
+	}
+}
+
+// timing has the messages of a connection that are being timed. Times are Unix nanoseconds.
+type timing struct {
+	acks metrics.Sampler // used by the reader only
+
+	// These are guarded by the session's lock. queued is the number of an entry that waits in the
+	// queue since queuedAt, or 0.
+	deliveries metrics.Sampler
+	queued     uint64
+	queuedAt   int64
+
+	// outboxAt is when a message arrived that is now in the outbox, or 0. It is guarded by c.mu.
+	outboxAt int64
+}
+
+// timeAck returns AckSlot.began for a PUBLISH of the batch.
+func (c *Conn) timeAck(batch *Batch) int64 {
+	if c.timing.acks.Due(batch.nano) {
+		return batch.nano
+	}
+	return 0
+}
+
+// timeQueued may start to time the entry that the queue has just taken. The caller holds s.mu.
+func (s *Session) timeQueued(now int64) {
+	if c := s.conn; c != nil && c.timing.queued == 0 && c.timing.deliveries.Due(now) {
+		c.timing.queued = s.queue.Last()
+		c.timing.queuedAt = now
+	}
+}
+
+// timeSent is called when messages have gone from the queue to the outbox. The caller holds s.mu
+// and c.mu.
+func (c *Conn) timeSent() {
+	t := &c.timing
+	if t.queued == 0 {
+		return
+	}
+	if next := c.s.queue.Unsent(); next == 0 || next > t.queued {
+		t.queued = 0
+		if c.out.Len() > 0 {
+			t.outboxAt = t.queuedAt
+		}
+	}
+}
+
+// timeWritten is called when the outbox is about to be written. The caller holds c.mu.
+func (c *Conn) timeWritten() {
+	if at := c.timing.outboxAt; at != 0 {
+		c.timing.outboxAt = 0
+		c.b.counters.DeliverTime.Observe(time.Duration(c.b.Nano() - at))
 	}
 }

@@ -8,10 +8,9 @@ import (
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
-	"github.com/shoalmq/shoal/internal/broker/health"
 	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/membership"
-	"github.com/shoalmq/shoal/internal/broker/reserved"
+	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -35,12 +34,15 @@ func (c *Conn) handlePublish(batch *Batch, h packets.FixedHeader, body []byte) *
 	if err := p.Decode(h, body, c.version); err != nil {
 		return c.protocolEnd(err)
 	}
-	c.b.counters.Received.Add(1)
+	batch.received++
 	if err := c.resolveAlias(p); err != nil {
 		return c.protocolEnd(err)
 	}
 	if err := c.b.caps.CheckPublish(p); err != nil {
 		return c.protocolEnd(err)
+	}
+	if list := &p.Properties.UserProperties; c.isUplink() {
+		*list = core.Expand(*list, c.extras.bridgeMark)
 	}
 	return c.receivePublish(batch, p, h.Size+h.Remaining)
 }
@@ -88,7 +90,8 @@ func (c *Conn) receivePublish(batch *Batch, p *packets.Publish, size int) *connE
 		m.call, p.TopicName = c.b.findHandler(p.TopicName)
 	}
 	if c.mount != "" || c.readExtras().topics != nil {
-		c.mountPublish(p)
+		p.TopicName = c.brokerTopic(p.TopicName)
+		c.mountResponse(&p.Properties)
 	}
 	m.topic, m.payload, m.retain = p.TopicName, p.Payload, p.Retain
 
@@ -143,7 +146,7 @@ func (c *Conn) publish(batch *Batch, m *publication) *connEnd {
 	}
 	if admitted := c.readExtras().admission; admitted != nil && p.QoS > 0 &&
 		admitted.Account().RefusesPublishers() {
-		why := health.OfAccount(admitted.Account())
+		why := limits.CauseOfAccount(admitted.Account())
 		return c.refuseOrHold(batch, m, refusalUntil(why, errTenantFull, metrics.DropBacklogFull))
 	}
 
@@ -153,7 +156,16 @@ func (c *Conn) publish(batch *Batch, m *publication) *connEnd {
 			return c.refusePublish(batch, p, r)
 		}
 	}
+	if !m.isPrepared && b.addsPropertiesTo(p.TopicName) {
+		c.mayBlock()
+		b.addProperties(batch, p, c.clientID, c.principal.User())
+		m.size = max(m.size, sizeOfPublish(p))
+	}
 	m.isPrepared = true
+	if p.Retain && c.isUplink() {
+		core.LimitToUnseen(p.Properties.UserProperties, c.s.firstUnacknowledged)
+		b.compareRetained(p, c.clientID)
+	}
 
 	// Route it, unless there is no space for it. A message with QoS 1 or 2 passes the fence only
 	// after that, in joinSequence, which may wait for the same store.
@@ -164,6 +176,7 @@ func (c *Conn) publish(batch *Batch, m *publication) *connEnd {
 	}
 	ownExpiry := p.Properties.MessageExpiryInterval
 	batch.routed.begin(p, c.clientID, c.s, batch)
+	batch.routed.setUser(b, c.principal.User())
 	batch.routed.deliveryQoS = m.deliveryQoS
 	if m.size > limits.DefaultLogLimit {
 		if err := b.checkLogLimit(&batch.routed, m.size); err != nil {
@@ -211,10 +224,10 @@ func (c *Conn) prepare(batch *Batch, m *publication) *refusal {
 func (b *Broker) lackOfSpace(batch *Batch) *refusal {
 	if b.cannotStore(batch) {
 		err, why := b.storeRefusal()
-		return refusalUntil(health.Cause{Limit: health.Store}, err, why)
+		return refusalUntil(limits.Cause{Limit: limits.CauseStore}, err, why)
 	}
 	if full := b.fullQueueFor(batch, false); full != "" {
-		return refusalUntil(health.OfQueue(full), errQueueFull, metrics.DropBacklogFull)
+		return refusalUntil(limits.CauseOfQueue(full), errQueueFull, metrics.DropBacklogFull)
 	}
 	return nil
 }
@@ -291,9 +304,10 @@ func (c *Conn) permit(batch *Batch, p *packets.Publish) *refusal {
 		return r
 	}
 	// Clients must not exchange messages under $ topics (section 4.7.2). All that are read-only, or
-	// those of a tenant, begin like that.
+	// those of a tenant, start like that.
 	if c.outsideMount(p.TopicName) || strings.HasPrefix(p.TopicName, "$") &&
-		(b.access.IsReadOnly(p.TopicName) || reserved.IsForeign(p.TopicName, c.clientID)) {
+		(b.access.IsReadOnly(p.TopicName) ||
+			b.access.IsForeign(p.TopicName, c.clientID, c.principal)) {
 		return &refusal{code: packets.NotAuthorized, drop: metrics.DropNotAuthorized}
 	}
 	if b.access.HasAuthorizer() {
@@ -438,14 +452,14 @@ func (c *Conn) closeWithoutAck(batch *Batch, slot AckSlot) *connEnd {
 	case batch.routed.reserves:
 		p := new(ackResult)
 		slot.Pending = p
-		c.s.mu.Lock()
+		c.s.lock()
 		c.s.queue.ReserveID(slot.ID, p) // until all recipients have the message or have refused it
-		c.s.mu.Unlock()
+		c.s.unlock()
 		a.OnDone(func(packets.ReasonCode) { c.s.closeWithoutAck(slot) })
 	case slot.Type == packets.TypePubRec:
-		c.s.mu.Lock()
+		c.s.lock()
 		c.s.queue.Release(slot.ID)
-		c.s.mu.Unlock()
+		c.s.unlock()
 		fallthrough
 	default:
 		if a != nil {
@@ -477,7 +491,7 @@ func (c *Conn) published(p *packets.Publish) {
 	c.mayBlock()
 	m := Message{
 		TopicName: p.TopicName, Payload: p.Payload, QoS: p.QoS, Retain: p.Retain,
-		Properties: p.Properties, Publisher: c.clientID,
+		Properties: p.Properties, Publisher: c.clientID, User: c.principal.User(),
 	}
 	var id uint16
 	if p.QoS > 0 {

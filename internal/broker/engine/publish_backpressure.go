@@ -20,7 +20,7 @@ type lag struct {
 	// delay and overfull are those of the fastest.
 	delay    time.Duration
 	overfull bool
-	// withRoom counts the connected subscribers that took the message and had room for it.
+	// withRoom counts the connected subscribers that took the message and had space for it.
 	withRoom int32
 }
 
@@ -100,29 +100,13 @@ const manyAcks = 64
 // no pause for a client whose own queue is full as well, because its next packets may be
 // acknowledgements that empty it. delay and overfull are those of the Routed message.
 func (c *Conn) throttle(batch *Batch, delay time.Duration, overfull bool) {
-	limit := min(delay/2, MaxThrottle)
 	c.mu.Lock()
 	overfull = overfull || len(c.acks.waiting()) > manyAcks
 	c.mu.Unlock()
-	if !overfull {
-		return
-	}
-	if c.closing.Load() != nil || c.isOverfull() {
-		return
-	}
-	batch.Flush()
-	timer := time.NewTimer(limit)
-	defer timer.Stop()
-	defer batch.updateClock()
-	for {
-		select {
-		case <-c.woken():
-			if c.closing.Load() != nil {
-				return
-			}
-		case <-timer.C:
-			return
-		}
+	if overfull && c.closing.Load() == nil && !c.isOverfull() {
+		batch.Flush()
+		c.pause(min(delay/2, MaxThrottle))
+		batch.updateClock()
 	}
 }
 
@@ -136,7 +120,7 @@ func (c *Conn) isOverfull() bool {
 	if c.s == nil {
 		return false
 	}
-	c.s.mu.Lock()
-	defer c.s.mu.Unlock()
+	c.s.lock()
+	defer c.s.unlock()
 	return c.s.queue.Overfull()
 }

@@ -6,20 +6,20 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/broker/tenancy"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/packets"
 )
 
-// The program publishes many messages as a client with a window does. It routes a group of messages
-// with one Batch, so that they share the writes to subscribers and to other nodes. It goes on with
-// the next group while earlier ones wait for the store.
+// The application publishes many messages as a client with a window does. It routes a group of
+// messages with one Batch, so that they share the writes to subscribers and to other nodes. It goes
+// on with the next group while earlier ones wait for the store.
 
 const (
 	// A group has up to groupLen messages, and ends with the message that exceeds groupBytes.
 	groupLen   = 256
 	groupBytes = 256 << 10
-	// programWindow is how many messages may be without a result when a group begins. The window
-	// lets full queues slow the program down, as the Receive Maximum does for a client.
+	// programWindow is how many messages may be without a result when a group starts. The window
+	// lets full queues slow the application down, as the Receive Maximum does for a client.
 	programWindow = 1024
 	// A full queue is looked at once in each roomInterval, for up to roomTimeout.
 	roomInterval, roomTimeout = time.Millisecond, time.Second
@@ -30,11 +30,11 @@ type batchPublish struct {
 	b        *Broker
 	messages []Message
 	results  []error
-	// isDone says which messages have their results. open counts the others that have begun.
+	// isDone says which messages have their results. open counts the others that have started.
 	isDone  []bool
 	open    int
 	answers chan batchAnswer // has room for all open messages
-	// refused has the topics of which a message has found no room. Their later messages get the
+	// refused has the topics of which a message has found no space. Their later messages get the
 	// same error, so that the caller can publish them again in their order.
 	refused map[string]error
 }
@@ -44,8 +44,8 @@ type batchAnswer struct {
 	err   error
 }
 
-// PublishBatch publishes messages of the program in their order, and returns the result of each.
-// It may change the elements of messages.
+// PublishBatch publishes messages of the application in their order, and returns the result of
+// each. It may change the elements of messages.
 func (b *Broker) PublishBatch(ctx context.Context, messages []Message) []error {
 	n := len(messages)
 	p := &batchPublish{
@@ -128,7 +128,7 @@ func (p *batchPublish) giveToHandler(ctx context.Context, i int) bool {
 	return handled
 }
 
-// groupFrom returns the end of the group that begins with a message, and the bytes that the group
+// groupFrom returns the end of the group that starts with a message, and the bytes that the group
 // may add to the journal. A message for a Handler is in no group.
 func (p *batchPublish) groupFrom(first int) (end, stored int) {
 	size := 0
@@ -177,7 +177,7 @@ func (p *batchPublish) publishGroup(ctx context.Context, first, end, stored int)
 
 func (p *batchPublish) routeGroup(ctx context.Context, first, end int) {
 	b := p.b
-	byHandler, isForClient := b.isByHandler(ctx, ""), tenancy.IsForClient(ctx)
+	byHandler, isForClient := b.isByHandler(ctx, ""), limits.IsForClient(ctx)
 	batch := b.NewBatch()
 	defer batch.releaseMessage()
 	hasWaited := false
@@ -232,7 +232,7 @@ func (p *batchPublish) refuse(topic string, err error) {
 }
 
 // awaitQueueRoom waits for a moment while a full queue refuses m, with which batch has
-// begun. A batch would otherwise outrun even a consumer that keeps up with all clients.
+// started. A batch would otherwise outrun even a consumer that keeps up with all clients.
 func (b *Broker) awaitQueueRoom(ctx context.Context, batch *Batch, m *Message, byHandler bool) {
 	for left := roomTimeout; left > 0 && b.fullQueueFor(batch, byHandler) != ""; left -= roomInterval {
 		batch.Flush()

@@ -10,7 +10,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/access"
-	"github.com/shoalmq/shoal/internal/broker/reserved"
+	"github.com/shoalmq/shoal/internal/state/naming"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -29,7 +29,7 @@ type HandlerAnswer struct {
 	failure      atomic.Pointer[error]
 }
 
-// result returns the result for the program, when pending is complete.
+// result returns the result for the application, when pending is complete.
 func (a *HandlerAnswer) result() error {
 	if err := a.failure.Load(); err != nil {
 		return *err
@@ -88,7 +88,7 @@ func (b *Broker) findHandler(name string) (call handlerCall, topic string) {
 		return call, name
 	}
 	call.argument, topic, _ = strings.Cut(rest, "/")
-	// If calls could be nested, the rights would not be checked on the topic that is meant.
+	// If calls could be nested, the permissions would not be checked on the topic that is meant.
 	if inner, _, _ := strings.Cut(topic, "/"); topic == "" || b.hooks.Handlers[inner] != nil {
 		call.err = &errs.Error{
 			ReasonCode: packets.TopicNameInvalid,
@@ -118,7 +118,7 @@ func (c *Conn) callHandler(batch *Batch, call handlerCall, p *packets.Publish, q
 	}}
 	err := call.handle(c.context(), strings.Clone(call.argument), c.info(), Message{
 		TopicName: own.TopicName, Payload: own.Payload, Properties: own.Properties,
-		QoS: qos, Retain: own.Retain, Publisher: c.clientID,
+		QoS: qos, Retain: own.Retain, Publisher: c.clientID, User: c.principal.User(),
 	}, own.PacketID, answer)
 	if err != nil {
 		return nil, err
@@ -139,12 +139,12 @@ func (c *Conn) refusalOfHandler(err error) *refusal {
 	}
 }
 
-// markHandled replaces a message that the program has taken by one that nobody gets.
+// markHandled replaces a message that the application has taken by one that nobody gets.
 func markHandled(p *packets.Publish) {
 	*p = packets.Publish{TopicName: handledTopic, QoS: p.QoS, PacketID: p.PacketID, Dup: p.Dup}
 }
 
-// handleLocal gives a message of the program to its Handler, if it has one. answer may be nil.
+// handleLocal gives a message of the application to its Handler, if it has one. answer may be nil.
 func (b *Broker) handleLocal(ctx context.Context, m Message, answer *HandlerAnswer,
 ) (handled bool, err error) {
 	call, topic := b.findHandler(m.TopicName)
@@ -156,7 +156,7 @@ func (b *Broker) handleLocal(ctx context.Context, m Message, answer *HandlerAnsw
 	if err := b.checkPublishable(ctx, "", &m); err != nil {
 		return true, err
 	}
-	if reserved.IsServerTopic(topic) {
+	if naming.IsServerTopic(topic) {
 		return true, access.ErrTopicOfServer
 	}
 	if answer != nil { // the Handler may keep the message after the caller has given up

@@ -6,20 +6,18 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/broker/backpressure"
-	"github.com/shoalmq/shoal/internal/broker/checks"
-	"github.com/shoalmq/shoal/internal/broker/health"
-	"github.com/shoalmq/shoal/internal/broker/quota"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/packets"
 )
 
 // A client may not repeat a message that got an answer with an error [MQTT-4.4.0-2], and many
-// libraries take such an answer for success. So a message of QoS 1 or 2 that would be accepted
-// later is held: the connection keeps it without an answer, and waits in a line of package
-// backpressure. When the line calls, the reader runs the message through Conn.publish again.
+// libraries take such an answer for success. So a QoS 1 or 2 message that would be accepted later
+// is held: the connection keeps it without an answer, and waits in a line of package backpressure.
+// When the line calls, the reader runs the message through Conn.publish again.
 //
-// The client's later messages of QoS 1 and 2 are held behind it, because they must not overtake it.
+// The client's later QoS 1 and 2 messages are held behind it, because they must not overtake it.
 // All other packets are handled as usual, since the client's acknowledgements may be what makes
 // space. Nothing of a held message is in the session, so it is forgotten with the connection.
 //
@@ -88,7 +86,7 @@ func (c *Conn) takesRefusalCodes() bool {
 // refuseOrHold answers a message that is refused, or holds it if it would be accepted later.
 func (c *Conn) refuseOrHold(batch *Batch, m *publication, r *refusal) *connEnd {
 	p := m.packet
-	if r.waitsFor == (health.Cause{}) || p.QoS == 0 {
+	if r.waitsFor == (limits.Cause{}) || p.QoS == 0 {
 		return c.refusePublish(batch, p, r)
 	}
 	if !m.wasRefused && r.waitsFor != undecided {
@@ -111,21 +109,19 @@ func (c *Conn) refuseOrHold(batch *Batch, m *publication, r *refusal) *connEnd {
 
 // reportRefusal counts a message that its publisher still has.
 func (c *Conn) reportRefusal(p *packets.Publish, r *refusal) {
-	var why health.Cause
+	var why limits.Cause
 	switch r.waitsFor.Limit {
-	case health.Tenant:
+	case limits.CauseTenant:
 		c.extras.admission.Account().TurnAway()
 		why = r.waitsFor
-	case health.OwnQueue:
+	case limits.CauseSystemQueue:
 		why = r.waitsFor
 	}
-	c.b.drops.RefuseFor(why, metrics.DroppedEvent{
-		ClientID: c.clientID, TopicName: strings.Clone(p.TopicName), QoS: p.QoS, Reason: r.drop,
-	})
+	c.b.drops.RefuseFor(why, c.dropOf(p, r.drop))
 }
 
 // holdFirst holds a refused message before all others, and joins the line for why.
-func (c *Conn) holdFirst(batch *Batch, m *publication, why health.Cause) {
+func (c *Conn) holdFirst(batch *Batch, m *publication, why limits.Cause) {
 	h := c.readExtras().held
 	isNew := h == nil
 	if isNew {
@@ -149,7 +145,7 @@ func (c *Conn) holdFirst(batch *Batch, m *publication, why health.Cause) {
 		refused.describe(m.packet)
 	}
 	if why == undecided {
-		refused.askAgainAt = time.Now().Add(checks.RetryInterval)
+		refused.askAgainAt = time.Now().Add(access.CheckRetryInterval)
 	}
 	h.refused.Store(refused)
 	h.isWaiting = true
@@ -324,9 +320,9 @@ type refusedMessage struct {
 	packet      *packets.Publish
 	omitted     int // the bytes that packet lacks, if there was no memory to hold the message
 	deliveryQoS packets.Optional[packets.QoS]
-	isPrepared  bool           // as in publication; until then, the subscribers are not known
-	tenant      *quota.Account // may be nil
-	askAgainAt  time.Time      // zero unless the Authorizer has not decided
+	isPrepared  bool            // as in publication; until then, the subscribers are not known
+	tenant      *limits.Account // may be nil
+	askAgainAt  time.Time       // zero unless the Authorizer has not decided
 }
 
 // describe keeps no more of a packet than decides whether it is refused.
@@ -340,15 +336,15 @@ func (m *refusedMessage) describe(p *packets.Publish) {
 
 // Obstacle implements backpressure.Publisher. It repeats the checks of Conn.publish that refuse a
 // message for the present.
-func (h *heldMessages) Obstacle() (why health.Cause, isBlocked bool) {
+func (h *heldMessages) Obstacle() (why limits.Cause, isBlocked bool) {
 	c, b, m := h.c, h.c.b, h.refused.Load()
 	switch {
 	case time.Now().Before(m.askAgainAt):
 		return undecided, true
 	case b.limits.LacksMemoryFor(m.packet, m.omitted, c.clientID):
-		return health.Cause{Limit: health.Memory}, true
+		return limits.Cause{Limit: limits.CauseMemory}, true
 	case m.tenant != nil && m.tenant.KeepsPublishersWaiting():
-		return health.OfAccount(m.tenant), true
+		return limits.CauseOfAccount(m.tenant), true
 	case !m.isPrepared:
 		return why, false
 	}
@@ -361,7 +357,7 @@ func (h *heldMessages) Obstacle() (why health.Cause, isBlocked bool) {
 	if r := b.lackOfSpace(batch); r != nil {
 		return r.waitsFor, true
 	}
-	return health.Cause{Limit: health.Store}, b.mayStillFailElsewhere(m.packet.TopicName)
+	return limits.Cause{Limit: limits.CauseStore}, b.mayStillFailElsewhere(m.packet.TopicName)
 }
 
 // Call implements backpressure.Publisher.

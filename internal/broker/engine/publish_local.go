@@ -1,16 +1,17 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 
 	"github.com/shoalmq/shoal/internal/base/ack"
-	"github.com/shoalmq/shoal/internal/base/burst"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/base/outbox"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/membership"
-	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
@@ -21,13 +22,13 @@ var ErrNoSubscribers = &errs.Error{
 	ReasonCode: packets.NoMatchingSubscribers, Reason: "nobody has subscribed to the topic",
 }
 
-// Publish publishes a message of the program, and waits as long as a client would for its
-// acknowledgement.
+// Publish publishes a message of the application, and waits as long as a client would for
+// its acknowledgement.
 func (b *Broker) Publish(ctx context.Context, m Message) error {
 	if handled, err := b.handleLocal(ctx, m, nil); handled {
 		return err
 	}
-	if tenancy.IsForClient(ctx) {
+	if limits.IsForClient(ctx) {
 		b.dropRetainWithoutRoom(&m)
 	}
 	wait, err := b.publishAs(ctx, "", &m)
@@ -56,8 +57,8 @@ func (b *Broker) PublishRequest(ctx context.Context, m Message) error {
 	return b.Publish(ctx, m)
 }
 
-// dropRetainWithoutRoom is for a message that the program publishes for a client. Without room the
-// message loses RETAIN, as a will does.
+// dropRetainWithoutRoom is for a message that the application publishes for a client. Without space
+// the message loses RETAIN, as a will does.
 func (b *Broker) dropRetainWithoutRoom(m *Message) {
 	m.Retain = m.Retain && b.limits.MayRetain(new(publishOf(m)), "")
 }
@@ -85,7 +86,7 @@ func (b *Broker) awaitPublishing(ctx context.Context) error {
 	return nil
 }
 
-// checkMessage returns an error if a message of the program is invalid.
+// checkMessage returns an error if a message of the application is invalid.
 func (b *Broker) checkMessage(m *Message) error {
 	if err := topics.ValidateName(m.TopicName); err != nil {
 		return &errs.Error{
@@ -130,7 +131,7 @@ func (b *Broker) awaitSubscriptions(ctx context.Context, publisher string, m *Me
 // stillPublishes reports whether the node serves, and Shutdown has not closed all connections yet.
 // Until then hooks are called, and may publish.
 func (b *Broker) stillPublishes() bool {
-	return b.HasRun() && !b.clientsLeft.Load() && !b.guard.IsKilled() && b.serving()
+	return b.HasRun() && !b.clientsLeft.Load() && !b.guard.IsKilled() && b.Serving()
 }
 
 // awaitCluster waits until the node serves, and the other nodes can take a message.
@@ -144,14 +145,14 @@ func (b *Broker) awaitCluster(ctx context.Context) error {
 	return nil
 }
 
-// enterJournal waits until the journal has room for messages with a storedSize. The caller releases
-// the room by calling leave.
+// enterJournal waits until the journal has space for messages with a storedSize. The caller
+// releases the space by calling leave.
 func (b *Broker) enterJournal(ctx context.Context, size int) (leave func(), err error) {
 	if b.journal == nil || size == 0 {
 		return func() {}, nil
 	}
 	if err := b.journal.Reserve(ctx, size); err != nil {
-		return nil, fmt.Errorf("shoal: there is no room for the message while those before it are being stored: %w", err)
+		return nil, fmt.Errorf("shoal: there is no space for the message while those before it are being stored: %w", err)
 	}
 	return func() { b.journal.Unreserve(size) }, nil
 }
@@ -168,6 +169,11 @@ func (b *Broker) publishWith(batch *Batch, m *Message, publisher string, origin 
 ) error {
 	wait, err := b.routeSubmitted(batch, m, publisher, origin)
 	batch.releaseMessage()
+	return whenAccepted(wait, err, then)
+}
+
+// whenAccepted calls then with the result of a message that was submitted without an error.
+func whenAccepted(wait *ack.Pending, err error, then func(packets.ReasonCode)) error {
 	switch {
 	case err != nil:
 		return err
@@ -196,7 +202,12 @@ func (b *Broker) batchFor(m *Message, publisher string) *Batch {
 // begin makes m the routed message.
 func (batch *Batch) begin(m *Message, publisher string) {
 	batch.pub = publishOf(m)
-	batch.routed.begin(&batch.pub, publisher, batch.b.sessions.Peek(publisher), batch)
+	b := batch.b
+	if b.addsPropertiesTo(m.TopicName) {
+		b.addProperties(batch, &batch.pub, cmp.Or(publisher, m.OnBehalfOf), m.User)
+	}
+	batch.routed.begin(&batch.pub, publisher, b.sessions.Peek(publisher), batch)
+	batch.routed.setUser(b, m.User)
 }
 
 func (batch *Batch) releaseMessage() {
@@ -204,26 +215,22 @@ func (batch *Batch) releaseMessage() {
 	batch.Release()
 }
 
-// submit routes m, which does not come from a connection, and with which batch has begun. The
-// caller begins to wait for the returned ack.Pending, which is nil if the message is accepted
+// submit routes m, which does not come from a connection, and with which batch has started. The
+// caller starts to wait for the returned ack.Pending, which is nil if the message is accepted
 // already. If submit returns an error, no session has the message.
 func (b *Broker) submit(batch *Batch, m *Message, publisher string, byHandler bool,
 ) (*ack.Pending, error) {
 	if err := b.checkLogLimit(&batch.routed, m.size()); err != nil {
-		b.drops.Refuse(metrics.DroppedEvent{
-			ClientID: publisher, TopicName: m.TopicName, QoS: m.QoS, Reason: metrics.DropOverLimit,
-		})
+		b.drops.Refuse(m.dropped(publisher, metrics.DropOverLimit))
 		return nil, err
 	}
 	inReserve := byHandler && b.backlog.HasReserve(m.size())
 	if !inReserve && b.exceedsBacklog(batch) || b.needsFailingStore(batch) {
 		err, why := b.storeRefusal()
-		b.drops.Refuse(metrics.DroppedEvent{
-			ClientID: publisher, TopicName: m.TopicName, QoS: m.QoS, Reason: why,
-		})
+		b.drops.Refuse(m.dropped(publisher, why))
 		return nil, err
 	}
-	if err := b.checkOwnQueues(batch, byHandler); err != nil {
+	if err := b.checkSystemQueues(batch, byHandler); err != nil {
 		return nil, err
 	}
 	return b.routeSubmitted(batch, m, publisher, nil)
@@ -233,7 +240,7 @@ func (b *Broker) submit(batch *Batch, m *Message, publisher string, byHandler bo
 func (b *Broker) routeSubmitted(batch *Batch, m *Message, publisher string, origin *core.Origin) (
 	*ack.Pending, error,
 ) {
-	// A will with an origin was checked before the cluster learnt that it has begun. If it were
+	// A will with an origin was checked before the cluster learnt that it has started. If it were
 	// refused now, subscribers with QoS 0 would never get it; see Node.BeginWill.
 	if origin == nil && !batch.routed.waitsForStore && b.needsFailingStore(batch) {
 		return nil, b.dropUnstored(m, publisher)
@@ -259,7 +266,7 @@ func (b *Broker) routeSubmitted(batch *Batch, m *Message, publisher string, orig
 	return wait, nil
 }
 
-// publishAs submits a message of the program or of a bridge, after it has waited until the node
+// publishAs submits a message of the application or of a bridge, after it has waited until the node
 // may publish.
 func (b *Broker) publishAs(ctx context.Context, publisher string, m *Message,
 ) (*ack.Pending, error) {
@@ -274,18 +281,23 @@ func (b *Broker) publishAs(ctx context.Context, publisher string, m *Message,
 		return nil, err
 	}
 	defer leave()
+	if m.Retain && publisher != "" {
+		p := publishOf(m)
+		b.compareRetained(&p, publisher)
+		m.Retain, m.Properties.UserProperties = p.Retain, p.Properties.UserProperties
+	}
 	batch := b.batchFor(m, publisher)
 	defer batch.releaseMessage()
 	wait, err := b.submit(batch, m, publisher, b.isByHandler(ctx, publisher))
 	if publisher != "" && len(batch.dirty) > 0 {
-		batch.leaveWritesTo(burst.Of(ctx))
+		batch.leaveWritesTo(outbox.BurstOf(ctx))
 	}
 	return wait, err
 }
 
 // leaveWritesTo lets a Burst flush the connections, unless it is nil. They stay marked as dirty, so
 // the next messages only add to their outboxes.
-func (batch *Batch) leaveWritesTo(to *burst.Burst) {
+func (batch *Batch) leaveWritesTo(to *outbox.Burst) {
 	if to == nil {
 		return
 	}
@@ -314,15 +326,7 @@ func (b *Broker) PublishAsync(ctx context.Context, publisher string, m Message,
 	then func(packets.ReasonCode),
 ) error {
 	wait, err := b.publishAs(ctx, publisher, &m)
-	switch {
-	case err != nil:
-		return err
-	case wait == nil:
-		then(packets.Success)
-	default:
-		wait.Then(then)
-	}
-	return nil
+	return whenAccepted(wait, err, then)
 }
 
 // Requeue publishes a message that replaces one in the queue of the publisher, and calls then with
@@ -353,9 +357,7 @@ func (b *Broker) Requeue(ctx context.Context, publisher string, m Message, then 
 // possible, it reports the message as dropped for clientID.
 func (b *Broker) PublishOrDrop(clientID string, m Message) {
 	if !b.stillPublishes() {
-		b.drops.Drop(metrics.DroppedEvent{
-			ClientID: clientID, TopicName: m.TopicName, QoS: m.QoS, Reason: metrics.DropNotServing,
-		})
+		b.drops.Drop(m.dropped(clientID, metrics.DropNotServing))
 		return
 	}
 	_ = b.publish(&m, "", nil, func(packets.ReasonCode) {}) // it counts what it cannot store

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"time"
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/broker/membership"
@@ -40,12 +41,10 @@ type exchange struct {
 func (c *Conn) beginExchange(batch *Batch, p *packets.Publish) (x exchange) {
 	s := c.s
 	id := p.PacketID
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.lock()
+	defer s.unlock()
 	if !s.serves(c) {
-		return exchange{over: true, end: &connEnd{
-			code: packets.SessionTakenOver, err: errConnClosed,
-		}}
+		return exchange{over: true, end: takenOver()}
 	}
 	if p.QoS == 2 {
 		if c.takeFormerID(id) && p.Dup {
@@ -69,11 +68,10 @@ func (c *Conn) beginExchange(batch *Batch, p *packets.Publish) (x exchange) {
 
 // resumeExchange is beginExchange for a held message, which was counted when it arrived.
 func (c *Conn) resumeExchange(p *packets.Publish) exchange {
-	c.s.mu.Lock()
-	defer c.s.mu.Unlock()
+	c.s.lock()
+	defer c.s.unlock()
 	if !c.s.serves(c) {
-		end := &connEnd{code: packets.SessionTakenOver, err: errConnClosed}
-		return exchange{over: true, end: end}
+		return exchange{over: true, end: takenOver()}
 	}
 	return exchange{origin: c.origin(p), reserves: c.reserves(p)}
 }
@@ -96,8 +94,8 @@ func (c *Conn) reserves(p *packets.Publish) bool {
 }
 
 // catchUp waits until this node knows everything that was in the replicated log before the
-// connection began, if the QoS 2 message p may be one that another node has already received: with
-// that, the node recognises a repetition. It returns false if this takes too long.
+// connection started, if the QoS 2 message p may be one that another node has already received:
+// with that, the node recognises a repetition. It returns false if this takes too long.
 func (c *Conn) catchUp(batch *Batch, p *packets.Publish) bool {
 	cl := c.b.cluster
 	if !p.Dup || cl == nil || c.readExtras().caughtUp {
@@ -115,7 +113,7 @@ func (c *Conn) catchUp(batch *Batch, p *packets.Publish) bool {
 // another node must not consider the message delivered if this node fails.
 func (s *Session) finishRouted(slot AckSlot, d ack.Durability, code packets.ReasonCode) {
 	p := slot.Pending
-	s.mu.Lock()
+	s.lock()
 	token, _ := s.queue.Pending(slot.ID)
 	switch {
 	case token != any(p): // the client has sent PUBREL meanwhile
@@ -124,7 +122,7 @@ func (s *Session) finishRouted(slot AckSlot, d ack.Durability, code packets.Reas
 		// Some recipients may have the message and others not. If the client got an error, it
 		// would send the message again with a new packet identifier, and some recipients would
 		// get it twice.
-		s.mu.Unlock()
+		s.unlock()
 		s.closeWithoutAck(slot)
 		return
 	case code.IsError():
@@ -134,8 +132,7 @@ func (s *Session) finishRouted(slot AckSlot, d ack.Durability, code packets.Reas
 	default:
 		s.queue.Receive(slot.ID)
 	}
-	s.notifyIfQuiescent()
-	s.mu.Unlock()
+	s.unlock()
 	s.b.journalOf(s.clientID).later(func(stored packets.ReasonCode) {
 		if stored.IsError() && !code.IsError() {
 			s.ackWhenStored(slot, d)
@@ -149,12 +146,11 @@ func (s *Session) finishRouted(slot AckSlot, d ack.Durability, code packets.Reas
 // cannot say whether all recipients have the message. The client will send the message again.
 func (s *Session) closeWithoutAck(slot AckSlot) {
 	p := slot.Pending
-	s.mu.Lock()
+	s.lock()
 	if token, _ := s.queue.Pending(slot.ID); token == any(p) {
 		s.queue.UnreserveID(slot.ID)
 	}
-	s.notifyIfQuiescent()
-	s.mu.Unlock()
+	s.unlock()
 	p.silent = true
 	s.resolve(slot, packets.ServerUnavailable)
 }
@@ -168,14 +164,14 @@ func (s *Session) ackWhenStored(slot AckSlot, d ack.Durability) {
 	again := new(ackResult)
 	later := slot
 	later.Pending = again
-	s.mu.Lock()
+	s.lock()
 	token, _ := s.queue.Pending(slot.ID)
 	mine := token == any(p)
 	if mine {
 		s.queue.SetToken(slot.ID, again)
 	}
 	p.silent = true
-	s.mu.Unlock()
+	s.unlock()
 	s.resolve(slot, packets.ServerUnavailable)
 	if !mine { // the client has sent PUBREL meanwhile
 		return
@@ -205,34 +201,6 @@ func (cl *Cluster) RecordGroupDelivery(m *core.Message, group string) {
 	cl.State().ForgetIfOver(m.Publisher, m.Origin)
 }
 
-// recordFirstDelivery records that the session is getting a message that may be published again. It
-// returns false if the session has already had it. The caller holds s.mu.
-func (s *Session) recordFirstDelivery(batch *Batch, e *core.Entry, filter string) bool {
-	persistent := s.stores(e) || s.phase.Arrives() || s.phase.Collects()
-	to := dedup.Recipient{Kind: dedup.Session, Name: s.clientID, Filter: filter}
-	delivered := &s.b.cluster.State().Delivered
-	switch {
-	case e.Share != "": // recorded for the group; see RecordGroupDelivery
-	case !persistent: // but it may have had the message on an earlier connection
-		return !batch.routed.seen && !delivered.Has(e.Msg.Publisher, e.Msg.Origin, to)
-	case !s.recordDelivery(e.Msg, to, batch.routed.target.IsSet()):
-		return false
-	case s.b.cluster.State().ForgetIfOver(e.Msg.Publisher, e.Msg.Origin):
-		return false // the will ended after RecordArrival
-	}
-	e.Fresh = persistent
-	s.markIfRepeated(e, batch.routed.origin)
-	return true
-}
-
-// markIfRepeated gives DUP to a message that its publisher has repeated, if the client may have had
-// it from a failed node. o may be nil. The caller holds s.mu.
-func (s *Session) markIfRepeated(e *core.Entry, o *core.Origin) {
-	if o != nil && o.Again != 0 && s.b.cluster != nil && s.failedNodeMayHaveSent(e) {
-		e.PossiblyDelivered = e.QoS == 1
-	}
-}
-
 // queryGroups is Node.QueryGroups with a timeout.
 func (c *Conn) queryGroups(batch *Batch) error {
 	batch.Flush()
@@ -257,11 +225,56 @@ func (c *Conn) routeAndReceive(batch *Batch, id uint16) (matched, leaseInDoubt b
 // duplicate. If the session is persistent, the identifier is stored before PUBREC is sent.
 func (c *Conn) received(batch *Batch, id uint16) {
 	s := c.s
-	s.mu.Lock()
+	s.lock()
 	s.queue.Receive(id)
 	persistent := s.isPersistent()
-	s.mu.Unlock()
+	s.unlock()
 	if persistent {
 		batch.b.journalOf(s.clientID).Await(batch.routed.Pending(), batch.routed.durability)
+	}
+}
+
+// A QoS 2 PUBLISH may repeat one that a failed node has received. Its packet identifier alone
+// decides that [MQTT-4.3.3-10], and some clients never set DUP. To treat a message as a possible
+// repetition is slow. So the first such PUBLISH of a resumed session asks the nodes which
+// identifiers are concerned.
+
+// The nodes have exchangesTimeout to answer. After a failure, a connection asks again after
+// exchangesPause.
+const exchangesTimeout, exchangesPause = time.Second, 10 * time.Second
+
+// earlierExchanges returns nil unless the client has resumed its session in a cluster, and
+// knows that.
+func (c *Conn) earlierExchanges() *dedup.EarlierExchanges {
+	if c.b.cluster != nil && !c.cleanStart && c.readExtras().earlier == nil && c.s.isResumed() &&
+		!c.readExtras().seemsNew {
+		c.ensureExtras().earlier = new(dedup.EarlierExchanges)
+	}
+	return c.readExtras().earlier
+}
+
+func (s *Session) isResumed() bool {
+	s.lock()
+	defer s.unlock()
+	return s.resumed
+}
+
+// markRepetition sets DUP in a QoS 2 PUBLISH that may belong to an earlier exchange.
+func (c *Conn) markRepetition(batch *Batch, p *packets.Publish) {
+	x := c.earlierExchanges()
+	if x == nil {
+		return
+	}
+	if !p.Dup && x.ShouldAsk(batch.now) {
+		batch.Flush()
+		ctx, cancel := context.WithTimeout(c.context(), exchangesTimeout)
+		defer cancel()
+		x.AskAgainAt(batch.now.Add(exchangesPause))
+		if ids, err := c.b.cluster.node.OpenExchanges(ctx, c.clientID); err == nil {
+			x.Learn(ids)
+		}
+	}
+	if x.Use(p.PacketID) {
+		p.Dup = true
 	}
 }

@@ -5,7 +5,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
-	"github.com/shoalmq/shoal/internal/broker/health"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -20,17 +20,22 @@ type refusal struct {
 	cause       error              // the error of the program, if that has refused the message
 	drop        metrics.DropReason // for the counters and the observers
 	// waitsFor is set if the message would be accepted later; see Conn.refuseOrHold.
-	waitsFor health.Cause
+	waitsFor limits.Cause
 }
 
 // refusalUntil returns a refusal that lasts only as long as its cause.
-func refusalUntil(why health.Cause, err *errs.Error, drop metrics.DropReason) *refusal {
+func refusalUntil(why limits.Cause, err *errs.Error, drop metrics.DropReason) *refusal {
 	return &refusal{code: err.ReasonCode, reason: err.Reason, drop: drop, waitsFor: why}
 }
 
 // refusePublish reports a PUBLISH as dropped, and answers it.
 func (c *Conn) refusePublish(batch *Batch, p *packets.Publish, r *refusal) *connEnd {
-	c.dropPublish(p, r.drop)
+	var at limits.Cause
+	if r.drop == metrics.DropBrokerFull {
+		at.Limit = limits.CauseRetained
+	}
+	// MQTT 3 cannot refuse the message, so its publisher gets an acknowledgement.
+	c.b.drops.DropFor(at, p.QoS > 0 && c.version < packets.V5, c.dropOf(p, r.drop))
 	end := c.answerRefused(batch, p, r)
 	// Otherwise nothing tells the client.
 	if p.QoS > 0 && (c.version >= packets.V5 || end != nil) {
@@ -39,16 +44,11 @@ func (c *Conn) refusePublish(batch *Batch, p *packets.Publish, r *refusal) *conn
 	return end
 }
 
-func (c *Conn) dropPublish(p *packets.Publish, why metrics.DropReason) {
-	var at health.Cause
-	if why == metrics.DropBrokerFull {
-		at.Limit = health.Retained
+// dropOf returns the event for a drop or a refusal of the client's PUBLISH.
+func (c *Conn) dropOf(p *packets.Publish, reason metrics.DropReason) metrics.DroppedEvent {
+	return metrics.DroppedEvent{
+		ClientID: c.clientID, TopicName: strings.Clone(p.TopicName), QoS: p.QoS, Reason: reason,
 	}
-	// MQTT 3 cannot refuse the message, so its publisher gets an acknowledgement.
-	c.b.drops.DropFor(at, p.QoS > 0 && c.version < packets.V5, metrics.DroppedEvent{
-		ClientID: c.clientID, TopicName: strings.Clone(p.TopicName), QoS: p.QoS,
-		Reason: why,
-	})
 }
 
 // answerRefused queues the answer to a refused PUBLISH, or returns how the connection ends instead.
@@ -83,10 +83,10 @@ func (c *Conn) answerRefused(batch *Batch, p *packets.Publish, r *refusal) *conn
 	if p.QoS == 2 {
 		slot.Type = packets.TypePubRec
 	}
-	c.s.mu.Lock()
-	defer c.s.mu.Unlock()
+	c.s.lock()
+	defer c.s.unlock()
 	if c.s.conn != c {
-		return &connEnd{code: packets.SessionTakenOver, err: errConnClosed}
+		return takenOver()
 	}
 	if p.QoS == 2 {
 		c.s.queue.Release(p.PacketID)

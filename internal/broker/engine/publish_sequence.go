@@ -5,7 +5,6 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/membership"
-	"github.com/shoalmq/shoal/internal/state/sequence"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -164,7 +163,7 @@ func (c *Conn) passFence(batch *Batch) *connEnd {
 // publishSequence identifies the messages of a connection: once one is refused, the later ones are
 // too. Only the reader uses it.
 type publishSequence struct {
-	number uint64 // see sequence.ID
+	number uint64 // see session.SequenceID
 	used   int64  // when the last message joined it, in Unix nanoseconds
 }
 
@@ -181,8 +180,8 @@ func (c *Conn) joinSequence(batch *Batch) *connEnd {
 	}
 	// After a long pause, this node may have forgotten that the sequence has failed, while others
 	// remember.
-	paused := c.sequence.number != 0 && batch.nano-c.sequence.used >= int64(sequence.Retention)
-	id := sequence.ID{Origin: batch.routed.id.Origin, Number: c.sequence.number}
+	paused := c.sequence.number != 0 && batch.nano-c.sequence.used >= int64(core.SequenceRetention)
+	id := core.SequenceID{Origin: batch.routed.id.Origin, Number: c.sequence.number}
 	if paused || c.b.cluster.failedSequences.Has(id) {
 		batch.Flush()
 		c.fenceUntilAllAcked()
@@ -195,7 +194,10 @@ func (c *Conn) joinSequence(batch *Batch) *connEnd {
 		c.sequence.number = batch.routed.id.Number
 	}
 	c.sequence.used = batch.nano
-	batch.routed.sequence = sequence.ID{Origin: batch.routed.id.Origin, Number: c.sequence.number}
+	batch.routed.sequence = core.SequenceID{
+		Origin: batch.routed.id.Origin,
+		Number: c.sequence.number,
+	}
 	return c.checkFence()
 }
 
@@ -204,24 +206,4 @@ func (c *Conn) joinSequence(batch *Batch) *connEnd {
 func (s *Session) refuses(batch *Batch, e *core.Entry) bool {
 	// A message that is redelivered may already be acknowledged.
 	return s.b.journal != nil && !batch.routed.groupsOnly && s.b.journal.RefusesEntry(s, batch, e)
-}
-
-// RefusesInSequence reports whether the session refuses the routed message because the shared store
-// fails, or has failed for an earlier message of its publish sequence. failed says that the store
-// failed when the message arrived from another node. The caller holds s.mu.
-func (s *Session) RefusesInSequence(batch *Batch, e *core.Entry, failed bool) bool {
-	cl := s.b.cluster
-	id := batch.routed.sequence
-	switch {
-	case s.isOffered() &&
-		!s.b.journalOf(s.clientID).KVWriter().Full():
-		// While the store fails, the publisher gets an error nevertheless.
-		return cl.failedSequences.HadAt(id, s.extras.offered.Failed())
-	case s.stores(e) && (failed || s.b.isStoreFailing(s.clientID)):
-		cl.failedSequences.Add(id)
-	case !cl.failedSequences.Has(id) || (!s.stores(e) && s.expiry == 0):
-		return false
-	}
-	s.readExtras().offered.SetFailed(cl.failedSequences.Now())
-	return true
 }

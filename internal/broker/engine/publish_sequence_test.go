@@ -106,8 +106,7 @@ func TestMessageBehindATemporaryRefusal(t *testing.T) {
 				first.Finish(errCannotStore.ReasonCode)
 				require.False(t, c.hasOutput())
 				if waits {
-					time.Sleep(refusalDelay)
-					synctest.Wait()
+					synctest.Sleep(refusalDelay)
 					require.True(t, c.hasOutput())
 				}
 				end := c.receivePublish(batch, &packets.Publish{QoS: 1, PacketID: 2, TopicName: "t"}, 0)
@@ -118,7 +117,7 @@ func TestMessageBehindATemporaryRefusal(t *testing.T) {
 }
 
 // A client whose refused message cannot be answered, because an earlier one is not finished, does
-// not wait for ever: its connection ends.
+// not wait forever: its connection ends.
 func TestNoMessageWaitsLongForTheAnswerToARefusedOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, batch, _ := withUnfinishedMessage(t, packets.V5)

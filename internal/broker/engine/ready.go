@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"cmp"
 	"context"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
@@ -36,8 +35,8 @@ func (b *Broker) Ready(ctx context.Context) error {
 			return err
 		}
 	}
-	// The first success is the end of a program's start, which a full broker must not fail: its
-	// clients have to empty their queues.
+	// The first success is the end of an application's start, which a full broker must not fail:
+	// its clients have to empty their queues.
 	if b.wasReady.Swap(true) {
 		return b.checkRoom()
 	}
@@ -50,11 +49,6 @@ func (b *Broker) checkRoom() error {
 		return limits.ErrNoMemory
 	}
 	return b.connLimits.CheckRoom()
-}
-
-// whyRefusing returns why a broker that serves its clients accepts no further ones, or nil.
-func (b *Broker) whyRefusing() error {
-	return cmp.Or(b.listeners.Failure(), b.failedDisk(), b.checkRoom())
 }
 
 // failedDisk returns an error while the disk of a single broker's store fails. Only such a store

@@ -7,30 +7,30 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/broker/membership"
-	"github.com/shoalmq/shoal/internal/broker/replays"
 	"github.com/shoalmq/shoal/internal/broker/retain"
-	"github.com/shoalmq/shoal/internal/broker/rights"
+	"github.com/shoalmq/shoal/internal/broker/routes"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
 
-// Retained messages for a new subscription [MQTT-3.3.1-9..11] are sent at the speed of the
-// client, for one subscription after another. Only those of the present subscription are looked
-// up, and only a few of them are in the session's queue at a time. The connection's goroutine
-// sends as many as there is room for. A second goroutine sends the rest, and ends when all are
-// sent, or when the session ends or moves.
+// Retained messages for a new subscription [MQTT-3.3.1-9..11] are sent at the speed of the client,
+// for one subscription after another. Only those of the present subscription are looked up, and
+// only a few of them are in the session's queue at a time. The connection's goroutine sends as many
+// as there is space for. A second goroutine sends the rest, and ends when all are sent, or when the
+// session ends or moves.
 //
-// Messages that arrive for the session after the SUBACK wait until then; see package replays.
+// Messages that arrive for the session after the SUBACK wait until then; see retain.Replays.
 //
 // If the client disconnects before, and its session is persistent, the remaining messages are put
 // into the session's queue. Those that exceed its limits are dropped and counted. For a crash, see
 // retained_resume.go.
 //
-// For a subscription of the program without a Name, Next returns the retained messages before all
-// others. They do not count towards its Buffer.
+// For a subscription of the application without a Name, Next returns the retained messages before
+// all others. They do not count towards its Buffer.
 //
 // A retained message that is replaced before it is sent is not sent, because the client gets the
 // new one as an ordinary message. Retained messages are numbered, and the number at the time of
@@ -42,7 +42,7 @@ type replay struct {
 	dedup *retain.Dedup // of sub
 	// lastNumber is the number of the last retained message when the subscription became known.
 	lastNumber uint64
-	// found has the messages that are not sent yet. It is nil until the replay begins.
+	// found has the messages that are not sent yet. It is nil until the replay starts.
 	found *retain.Cursor
 	// allowed is the number of the last message whose publisher was found to be authorized.
 	allowed uint64
@@ -52,7 +52,7 @@ type replay struct {
 }
 
 // replayLine has the replays of a session, and the messages that wait for them.
-type replayLine = replays.Line[*replay]
+type replayLine = retain.Replays[*replay]
 
 // retainedSoFar returns the number of the last retained message that new subscriptions get, some of
 // which may be nil. A message with RETAIN comes from another node in the replicated log, and the
@@ -95,13 +95,13 @@ func newReplay(sub *Subscription, isNew bool, lastNumber uint64, now int64) *rep
 }
 
 // sendRetained sends the retained messages up to lastNumber to the new subscriptions of one
-// SUBSCRIBE. Messages for which there is no room now are sent later. subAck is called with s.mu
+// SUBSCRIBE. Messages for which there is no space now are sent later. subAck is called with s.mu
 // held, so that no other message comes between the SUBACK and them.
 func (s *Session) sendRetained(batch *Batch, subs []*Subscription, isNew []bool, lastNumber uint64,
 	subAck func(),
 ) {
 	var first *replay // nil if another goroutine sends them
-	s.mu.Lock()
+	s.lock()
 	subAck()
 	for i, sub := range subs {
 		rp := newReplay(sub, isNew[i], lastNumber, batch.nano)
@@ -114,8 +114,8 @@ func (s *Session) sendRetained(batch *Batch, subs []*Subscription, isNew []bool,
 		s.replays.Prune(s.subs.Len(), s.isLastReplay)
 		s.replays = s.replays.Add(rp)
 	}
-	s.mu.Unlock()
-	// The client's next connection may add replays for ever, so this goroutine has a limit.
+	s.unlock()
+	// The client's next connection may add replays forever, so this goroutine has a limit.
 	for n := len(subs); first != nil && n > 0 && s.b.replay(batch, s, first); n-- {
 		first = s.endReplay(batch, first)
 	}
@@ -133,8 +133,8 @@ func (s *Session) isLastReplay(rp *replay) bool {
 
 // endReplay removes the present replay and returns the next one, nil if there is none.
 func (s *Session) endReplay(batch *Batch, rp *replay) *replay {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.lock()
+	defer s.unlock()
 	rp.dedup.End(&rp.sub.retainedDedup)
 	if s.replays.FirstHolds() && s.phase.Lives() {
 		s.releaseHeld(1, batch.nano)
@@ -144,15 +144,14 @@ func (s *Session) endReplay(batch *Batch, rp *replay) *replay {
 		return s.replays.First()
 	}
 	s.replays = nil
-	s.notifyIfQuiescent()
 	return nil
 }
 
 // replayRest sends the remaining messages, on its own goroutine.
 func (s *Session) replayRest() {
-	s.mu.Lock()
+	s.lock()
 	rp, wake := s.replays.First(), s.replays.Woken()
-	s.mu.Unlock()
+	s.unlock()
 	for rp != nil {
 		batch := s.b.NewBatch()
 		done := true
@@ -181,16 +180,16 @@ func (s *Session) replayRest() {
 	}
 }
 
-// notifyReplays makes replayRest and those who wait for sessionExtras.room check again whether
-// there is room. The caller holds s.mu.
-func (s *Session) notifyReplays() {
+// wakeWriters makes replayRest and those who wait for sessionExtras.room check again whether the
+// queue has space. It is the step dueWake.
+func (s *Session) wakeWriters() {
 	s.replays.Wake()
 	if s.extras != nil {
 		s.extras.room.WakeAll()
 	}
 }
 
-// replay sends as many messages as there is room for. It returns false if some remain.
+// replay sends as many messages as there is space for. It returns false if some remain.
 func (b *Broker) replay(batch *Batch, s *Session, rp *replay) (done bool) {
 	if rp.found == nil {
 		b.findRetained(batch, rp)
@@ -211,13 +210,13 @@ func (b *Broker) replay(batch *Batch, s *Session, rp *replay) (done bool) {
 		}
 	}
 	rp.unsure = false
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.lock()
+	defer s.unlock()
 	if s.isLastReplay(rp) && s.setRetainedPending(rp.sub.filter, false) {
 		s.storeSoon() // a crash before that would repeat the messages
 	}
-	// Until the last one has left the queue, a message of QoS 0 would pass it.
-	return s.conn == nil || !s.phase.Lives() || s.replays.AllSent(&s.queue)
+	// Until the last one has left the queue, a QoS 0 message would pass it.
+	return s.conn == nil || !s.phase.Lives() || s.replays.AllSent(&s.queue.Session)
 }
 
 // findRetained looks up the messages to send.
@@ -251,14 +250,14 @@ const (
 // meanwhile.
 func (s *Session) replayOne(batch *Batch, rp *replay, m *core.Message) replayResult {
 	sub := rp.sub
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.lock()
+	defer s.unlock()
 	// If the client has sent the filter again, the ordinary messages go to the later subscription.
 	current := s.subs.Get(sub.filter)
 	if !s.phase.Lives() || current == nil {
 		return replayEnded
 	}
-	if !s.takesFor(current, rights.Message{Topic: m.TopicName}) {
+	if !s.takesFor(current, access.GrantedMessage{Topic: m.TopicName}) {
 		return replayContinue
 	}
 	cl := s.b.cluster
@@ -285,9 +284,12 @@ func (s *Session) sendIfRetained(batch *Batch, rp *replay, m *core.Message) repl
 		Msg: m, QoS: s.b.cfg.Compatibility.outgoing(sub.qos, m.QoS), Retain: true,
 		SubIDs: sub.ids(),
 	}
+	if e.QoS == 0 && s.bridge().keepsQoS0(m.TopicName) {
+		e.QoS = 1
+	}
 	result := s.sendReplay(batch, &e)
 	if result == replaySent {
-		s.gotRetained(&e, sub)
+		s.place.gotRetained(&e, sub)
 	}
 	return result
 }
@@ -296,8 +298,10 @@ func (s *Session) sendIfRetained(batch *Batch, rp *replay, m *core.Message) repl
 // The caller holds s.mu.
 func (s *Session) sendReplay(batch *Batch, e *core.Entry) replayResult {
 	c := s.conn
-	if c == nil {
+	// Later messages wait for a replay, and could be neither dropped nor replaced meanwhile.
+	if c == nil || e.QoS > 0 && s.bridge().isDiscarding() {
 		if e.QoS > 0 && s.expiry > 0 && s.queue.Push(*e) { // otherwise Push reports it as dropped
+			s.mark(dueSend)
 			return replaySent
 		}
 		return replayContinue
@@ -307,18 +311,18 @@ func (s *Session) sendReplay(batch *Batch, e *core.Entry) replayResult {
 		c.checkLater()
 		return replayWaits
 	case e.QoS > 0:
-		most := replays.Ahead
+		most := retain.ReplayAhead
 		if s.b.hasTinyWindow() {
 			most = s.b.cfg.PageLen
 		}
-		if !s.replays.Push(&s.queue, e, most) {
+		if !s.replays.Push(&s.queue.Session, e, most) {
 			return replayWaits
 		}
 		s.send(c, batch.nano)
 	case s.b.cfg.Compatibility.QueueQoS0 && s.queue.Unsent() != 0:
 		return replayWaits // the queue may have older messages of its topic with QoS 0
 	case !c.sendsAtOnce(batch.nano):
-		if len(c.check.deferred.All()) >= replays.Ahead || !c.deferQoS0(*e, batch.nano) {
+		if len(c.check.deferred.All()) >= retain.ReplayAhead || !c.deferQoS0(*e, batch.nano) {
 			return replayWaits
 		}
 	default:
@@ -331,7 +335,7 @@ func (s *Session) sendReplay(batch *Batch, e *core.Entry) replayResult {
 	return replaySent
 }
 
-// replayQoS0 sends a message of QoS 0 if there is room. The caller holds s.mu.
+// replayQoS0 sends a QoS 0 message if there is space. The caller holds s.mu.
 func (s *Session) replayQoS0(batch *Batch, c *Conn, e *core.Entry) replayResult {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -342,9 +346,7 @@ func (s *Session) replayQoS0(batch *Batch, c *Conn, e *core.Entry) replayResult 
 		c.stalled = true
 		return replayWaits
 	case !s.queue.SendQoS0(&c.out, e, batch.nano):
-		s.b.drops.Drop(metrics.DroppedEvent{
-			ClientID: s.clientID, TopicName: e.Msg.TopicName, Reason: metrics.DropTooLarge,
-		})
+		s.dropped(e.Msg.TopicName, 0, metrics.DropTooLarge)
 		return replayContinue
 	}
 	return replaySent
@@ -364,21 +366,164 @@ func (b *Broker) retain(batch *Batch) {
 	r.store = b.journal != nil
 }
 
+// compareRetained clears the RETAIN flag of a message from a bridge if it is older than the
+// retained value of its topic. Subscribers still get the message.
+func (b *Broker) compareRetained(p *packets.Publish, publisher string) {
+	p.Retain = !b.retainedStore.HasNewer(p, publisher, b.Nano()+b.clock.Correction())
+	p.Properties.UserProperties = core.WithoutSentTime(p.Properties.UserProperties)
+}
+
+// firstUnacknowledged is for core.LimitToUnseen.
+func (s *Session) firstUnacknowledged() int64 {
+	s.lock()
+	defer s.unlock()
+	return s.queue.FirstUnacknowledged(s.b.Nano() + s.b.clock.Correction())
+}
+
 // Retained returns the retained messages whose topics match a TopicFilter.
-func (b *Broker) Retained(filter string) ([]Message, error) {
+func (b *Broker) Retained(filter string) (list []Message, err error) {
+	err = b.EachRetained(filter, func(m *core.Message, now int64) {
+		list = append(list, MessageOf(m, now))
+	})
+	return list, err
+}
+
+// EachRetained calls fn for each of these messages.
+func (b *Broker) EachRetained(filter string, fn func(m *core.Message, now int64)) error {
 	if err := topics.ValidateFilter(filter); err != nil || strings.HasPrefix(filter, "$share/") {
-		return nil, &errs.Error{ReasonCode: packets.TopicFilterInvalid, Err: err}
+		return &errs.Error{ReasonCode: packets.TopicFilterInvalid, Err: err}
 	}
 	if err := b.AwaitCurrent(context.Background()); err != nil {
-		return nil, err
+		return err
 	}
 	now := b.Nano()
-	var list []Message
 	b.retainedStore.Match(filter, func(_ string, m *core.Message) bool {
 		if !m.Expired(now) {
-			list = append(list, MessageOf(m, now))
+			fn(m, now)
 		}
 		return true
 	})
-	return list, nil
+	return nil
+}
+
+// A new subscription gets a message with RETAIN either as a retained one or as an ordinary one, but
+// not as both; see retain.Dedup.
+
+// getsRetained reports whether retained messages are sent for a new subscription
+// [MQTT-3.3.1-9..11]. isNew: the session had none with the same filter.
+func (sub *Subscription) getsRetained(isNew bool) bool {
+	return !sub.shared && (sub.retainHandling == 0 || sub.retainHandling == 1 && isNew)
+}
+
+// acceptLive reports whether the subscription gets a message with RETAIN that is being routed.
+// It does not if the message was sent as a retained one.
+func (sub *Subscription) acceptLive(r *Routed) bool {
+	d := sub.retainedDedup.Load()
+	if d == nil {
+		return true
+	}
+	var nextRound func() uint64
+	if s := sub.s; s != nil && s.b.cluster != nil {
+		nextRound = s.b.cluster.rounds.NextRound
+	}
+	return d.AcceptRouted(&sub.retainedDedup, r.id, r.packet.TopicName, r.nano, nextRound)
+}
+
+// awaitsReplacement reports whether the client has got an ordinary message that may still replace
+// the retained message of a topic. If the client has sent the filter again, that message went to
+// the subscription of the replay or to the current one.
+func (rp *replay) awaitsReplacement(current *Subscription, topic string, rounds *routes.Rounds,
+) bool {
+	round := rp.dedup.RoundOf(topic)
+	if d := current.retainedDedup.Load(); d != nil {
+		round = max(round, d.RoundOf(topic))
+	}
+	return round > rounds.LastRound()
+}
+
+// undoAcceptLive is called if the message could not be delivered after acceptLive. The
+// subscriber may still get it as a retained message.
+func (sub *Subscription) undoAcceptLive(r *Routed) {
+	if d := sub.retainedDedup.Load(); d != nil {
+		d.ForgetRouted(r.id)
+	}
+}
+
+// skipRetained is called instead of Session.sendRetained if the SUBSCRIBE has failed.
+func (sub *Subscription) skipRetained(isNew bool) {
+	if d := sub.retainedDedup.Load(); d != nil && sub.getsRetained(isNew) {
+		d.End(&sub.retainedDedup)
+	}
+}
+
+// skipSentAsRetained is called instead of deliver if the subscriber has had the message as a
+// retained one. The acknowledgement waits until that is stored. If the publisher sends the message
+// again, the subscriber does not get it.
+func (b *Broker) skipSentAsRetained(batch *Batch, sub *Subscription) {
+	r := &batch.routed
+	qos := b.cfg.Compatibility.outgoing(sub.qos, r.QoS())
+	if qos == 0 || sub.s == nil {
+		return
+	}
+	s := sub.s
+	e := core.Entry{Msg: r.Message(), QoS: qos}
+	s.lock()
+	defer s.unlock()
+	if s.stores(&e) {
+		r.storeFor(s)
+	}
+	if r.origin != nil {
+		s.place.recordFirstDelivery(batch, &e, b.filterOf(sub))
+	}
+}
+
+// All retained messages of a SUBSCRIBE come before the messages that are published after its
+// SUBACK, so those are held meanwhile; see retain.Replays. Messages of shared groups are not held.
+
+// holdLast holds the entry that was just put into the queue. If there are too many, they pass the
+// retained messages. The caller holds s.mu, and s.replays is not nil.
+func (s *Session) holdLast(now int64) {
+	if s.replays.HoldLast(&s.queue.Session) && s.durable {
+		s.releaseAllHeld(now)
+	}
+}
+
+// holdQoS0 holds a QoS 0 message, or returns false if too many wait. The caller holds s.mu, and
+// s.replays is not nil.
+func (s *Session) holdQoS0(c *Conn, e core.Entry) bool {
+	c.mu.Lock()
+	room := c.hasRoomForQoS0(c.unsentBytes() + s.replays.HeldQoS0())
+	c.mu.Unlock()
+	if room {
+		s.replays.HoldQoS0(e)
+	}
+	return room
+}
+
+// releaseHeld passes on the messages that have waited for the first n replays. The caller holds
+// s.mu.
+func (s *Session) releaseHeld(n int, now int64) {
+	if w := s.b.journalOf(s.clientID).KVWriter(); w != nil {
+		// A crash must not find both the old entry of a message and the new one.
+		w.JoinAtomic()
+		defer w.EndAtomic()
+	}
+	s.replays.Release(&s.queue.Session, n, s.place.isRecordedOnlyHere, func(e *core.Entry) {
+		switch c := s.conn; {
+		case c == nil:
+			s.dropOffline(e.Msg.TopicName)
+		case c.sendsAtOnce(now):
+			s.send(c, now) // what came before, whatever its QoS
+			s.sendQoS0(c, e, now)
+		case !c.deferQoS0(*e, now):
+			s.dropSlow(e.Msg.TopicName)
+		}
+	})
+}
+
+// releaseAllHeld is releaseHeld for all replays.
+func (s *Session) releaseAllHeld(now int64) {
+	if s.replays != nil && s.phase.Lives() {
+		s.releaseHeld(s.replays.Len(), now)
+	}
 }

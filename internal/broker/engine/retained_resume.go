@@ -22,9 +22,9 @@ func (s *Session) markRetainedPending(pending []pendingSubscribe) (changed bool)
 				!s.b.hasRetained(sub) {
 				continue
 			}
-			s.mu.Lock()
+			s.lock()
 			changed = s.setRetainedPending(sub.filter, true) || changed
-			s.mu.Unlock()
+			s.unlock()
 		}
 	}
 	return changed
@@ -46,7 +46,7 @@ func (s *Session) setRetainedPending(filter string, pending bool) bool {
 	return true
 }
 
-// resumeRetained begins the replays again that a crash has ended. The caller holds s.mu, and has
+// resumeRetained starts the replays again that a crash has ended. The caller holds s.mu, and has
 // attached the connection.
 func (s *Session) resumeRetained() {
 	if s.replays != nil {

@@ -163,7 +163,7 @@ func TestRetainedMessagesOfAReplacedSubscription(t *testing.T) {
 	})
 }
 
-// A program subscribes while a message with RETAIN is routed. It must get the message once.
+// An application subscribes while a message with RETAIN is routed. It must get the message once.
 func TestProgramSubscribesWhileAMessageIsRetained(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := quietBroker(t, limits.Limits{})

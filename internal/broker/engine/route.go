@@ -13,37 +13,45 @@ type target interface{ isTarget() }
 // the message is acknowledged. If this node lost its lease meanwhile, leaseInDoubt is set, and the
 // publisher must get no acknowledgement.
 func (b *Broker) route(batch *Batch) (matched, leaseInDoubt bool) {
-	r := &batch.routed
-	if cl := b.cluster; cl != nil {
-		slot := cl.Routing().Enter() // before the message is retained; see retainedSoFar
-		defer cl.Routing().Leave(slot)
+	if b.cluster != nil {
+		return b.cluster.route(batch)
 	}
+	if batch.routed.packet.Retain {
+		b.retain(batch)
+	}
+	matched = b.routeHere(batch)
+	b.finishRouting(batch, matched)
+	return matched, false
+}
+
+// route is Broker.route on a node of a cluster.
+func (cl *Cluster) route(batch *Batch) (matched, leaseInDoubt bool) {
+	b, r := cl.b, &batch.routed
+	slot := cl.Routing().Enter() // before the message is retained; see retainedSoFar
+	defer cl.Routing().Leave(slot)
 	if r.packet.Retain {
 		b.retain(batch)
 	}
-	if cl := b.cluster; cl != nil {
-		leaseEpoch := cl.LeaseEpoch()
-		defer func() {
-			if r.batch != nil {
-				r.leaseEpoch = leaseEpoch // endRun does this for several messages
-				return
-			}
-			leaseInDoubt = !cl.IsServingSince(leaseEpoch)
-			if leaseInDoubt {
-				// The lease ended, or the state of the node was replaced, while the message was
-				// being routed. So there may be subscribers that this node did not know.
-				r.Refuse(packets.ServerUnavailable)
-			}
-		}()
-		if !cl.RecordArrival(r) {
-			return false, false
-		}
+	leaseEpoch := cl.LeaseEpoch()
+	if cl.RecordArrival(r) {
+		matched = batch.matchAll()
+		matched = b.routeLocal(batch, false) || matched
+		matched = cl.node.Route(batch) || matched
+		b.finishRouting(batch, matched)
 	}
-	matched = batch.matchAll()
-	matched = b.routeLocal(batch, b.cluster == nil) || matched
-	if b.cluster != nil {
-		matched = b.cluster.node.Route(batch) || matched
+	if r.batch != nil {
+		r.leaseEpoch = leaseEpoch // endRun checks the lease for several messages
+	} else if leaseInDoubt = !cl.IsServingSince(leaseEpoch); leaseInDoubt {
+		// The lease ended, or the state of the node was replaced, while the message was being
+		// routed. So there may be subscribers that this node did not know.
+		r.Refuse(packets.ServerUnavailable)
 	}
+	return matched, leaseInDoubt
+}
+
+// finishRouting counts the routed message, and decides what its acknowledgement waits for.
+func (b *Broker) finishRouting(batch *Batch, matched bool) {
+	r := &batch.routed
 	b.traceRouted(r, matched)
 	if b.topicCounts.On() && !r.groupsOnly {
 		b.topicCounts.Add(r.packet.TopicName, len(r.packet.Payload))
@@ -51,7 +59,6 @@ func (b *Broker) route(batch *Batch) (matched, leaseInDoubt bool) {
 	b.AwaitStored(r)
 	b.WeighLag(batch)
 	b.holdBackAck(r)
-	return matched, false // unless the deferred check of the lease fails
 }
 
 // AwaitStored makes the message wait for the journal if a durable session has taken it. A message
@@ -90,7 +97,7 @@ func (b *Broker) routeLocal(batch *Batch, toGroups bool) (matched bool) {
 				b.skipSentAsRetained(batch, t)
 				continue
 			}
-			if t.s != nil && t.s.several.Load() && (!b.cfg.PerSubscription || t.s.isStream()) {
+			if t.s != nil && t.s.several.Load() && (!b.cfg.PerSubscription || t.s.stream() != nil) {
 				batch.overlap = append(batch.overlap, t)
 				continue
 			}
@@ -115,10 +122,10 @@ func (b *Broker) routeLocal(batch *Batch, toGroups bool) (matched bool) {
 	return matched
 }
 
-// routeHere routes a message of the broker to the sessions and shared groups of this node.
-func (b *Broker) routeHere(batch *Batch) {
-	batch.matchAll()
-	b.routeLocal(batch, true)
+// routeHere routes a message to the sessions and shared groups of this node.
+func (b *Broker) routeHere(batch *Batch) (matched bool) {
+	matched = batch.matchAll()
+	return b.routeLocal(batch, true) || matched
 }
 
 // RouteToSessions delivers the routed message to the subscriptions on this node that are not

@@ -2,11 +2,13 @@ package engine
 
 import (
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/chunks"
 	"github.com/shoalmq/shoal/internal/base/metrics"
-	"github.com/shoalmq/shoal/internal/broker/health"
+	"github.com/shoalmq/shoal/internal/broker/limits"
+	"github.com/shoalmq/shoal/internal/state/naming"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -30,11 +32,13 @@ type Batch struct {
 	// ownBody is the body or the payload of a packet that nothing will overwrite, or nil.
 	ownBody []byte
 
-	needsRoom bool   // the batch has packets for which awaitRoom must wait
-	delivered uint64 // Flush adds them to the counter, which all processors share
-	routed    Routed
-	matches   []target // of the routed message; see match
-	recent    topics.Recent[target]
+	needsRoom bool // the batch has packets for which awaitRoom must wait
+	// Flush adds these to the counters, which all processors share.
+	received, delivered uint64
+
+	routed  Routed
+	matches []target // of the routed message; see match
+	recent  topics.Recent[target]
 	// These are for matchAll. recipients also counts those for whom the message is deferred.
 	absent     chunks.Recent
 	woken      []target
@@ -48,7 +52,7 @@ type Batch struct {
 	metRefusing   bool // a member that refuses publishers has left the message to the others
 	// dropReason is why members of a shared group did not take the message, "" if none was asked.
 	dropReason  metrics.DropReason
-	dropCause   health.Cause                // the limit behind that, if many share it
+	dropCause   limits.Cause                // the limit behind that, if many share it
 	fullMembers []*Session                  // those that had no room
 	locals      map[*LocalSubscription]bool // see hasMatched
 	mostLocals  int
@@ -73,7 +77,8 @@ func (batch *Batch) Routed() *Routed { return &batch.routed }
 // MemberMoving reports whether DeliverShared has met a member whose session is moving.
 func (batch *Batch) MemberMoving() bool { return batch.memberMoving }
 
-// DropReason returns why DeliverShared found no member with room, or "" if it asked none.
+// DropReason returns why DeliverShared found no member with space, or "" if it asked
+// none.
 func (batch *Batch) DropReason() metrics.DropReason { return batch.dropReason }
 
 // ForgetDropReason lets DropReason return "" again.
@@ -99,7 +104,7 @@ func (batch *Batch) publisher() uint64 {
 	switch {
 	case batch.conn != nil:
 		return batch.conn.s.number
-	case batch.routed.senderIndex != 0, isReserved(batch.routed.publisher):
+	case batch.routed.senderIndex != 0, naming.IsReserved(batch.routed.publisher):
 		return batch.routed.id.Number
 	}
 	return 0
@@ -143,7 +148,7 @@ func (batch *Batch) updateClock() {
 // serving reports whether this node may accept messages. It asks once for all packets that arrived
 // together. If the lease ends meanwhile, Broker.route notices it.
 func (batch *Batch) serving() bool {
-	batch.served = batch.served || batch.b.serving()
+	batch.served = batch.served || batch.b.Serving()
 	return batch.served
 }
 
@@ -167,7 +172,7 @@ func (batch *Batch) hasMatched(l *LocalSubscription) bool {
 	return len(batch.locals) == before
 }
 
-// forgetLocals drops a map that is far too large, because clearing takes time for all its room.
+// forgetLocals drops a map that is far too large, because clearing takes time for all its space.
 func (batch *Batch) forgetLocals() {
 	if n := len(batch.locals); n > 0 && n < batch.mostLocals/16 {
 		batch.locals, batch.mostLocals = nil, 0
@@ -230,6 +235,10 @@ const manyWrites = 64
 // Flush sends everything that is buffered for connections and other nodes. The caller holds no
 // lock.
 func (batch *Batch) Flush() {
+	if batch.received > 0 {
+		batch.b.counters.Received.Add(batch.received)
+		batch.received = 0
+	}
 	if batch.delivered > 0 {
 		batch.b.counters.Delivered.Add(batch.delivered)
 		batch.delivered = 0
@@ -293,4 +302,75 @@ func appendGroups(names []string, targets []target) []string {
 // AppendGroupsOf is Batch.AppendGroups for any topic.
 func (b *Broker) AppendGroupsOf(names []string, topic string) []string {
 	return appendGroups(names, b.index.AppendMatches(nil, topic))
+}
+
+// A hook may block, and must then not hold back the earlier messages of its batch. A flush before
+// each call would cost a system call for each message. So a timer flushes the batch if the reader
+// is in a hook, and otherwise tells the reader to flush before its next call.
+
+// hookFlushDelay is how long hooks can hold a message back.
+const hookFlushDelay = time.Millisecond
+
+// The values of hookFlush.state.
+const (
+	outsideHook int32 = iota
+	insideHook
+	flushIsDue
+)
+
+// hookFlush is the timer of a Batch. Its function uses only state and fired.
+type hookFlush struct {
+	timer *time.Timer
+	isSet bool
+	state atomic.Int32
+	fired chan struct{} // gets an element when the timer's function is done
+}
+
+// enterHook is called before a hook. The caller must not use the batch until leaveHook or Release.
+func (batch *Batch) enterHook() {
+	f := &batch.hookFlush
+	if !f.isSet {
+		if batch.isFlushed() {
+			return
+		}
+		f.isSet = true
+		f.state.Store(insideHook)
+		if f.timer == nil {
+			f.fired = make(chan struct{}, 1)
+			f.timer = time.AfterFunc(hookFlushDelay, batch.flushDuringHook)
+		} else {
+			f.timer.Reset(hookFlushDelay)
+		}
+	} else if f.state.Swap(insideHook) == flushIsDue {
+		f.stop()
+		batch.Flush()
+	}
+}
+
+// leaveHook takes the batch back from the timer.
+func (batch *Batch) leaveHook() {
+	if f := &batch.hookFlush; f.isSet && f.state.Swap(outsideHook) == flushIsDue {
+		f.stop()
+	}
+}
+
+func (batch *Batch) flushDuringHook() {
+	f := &batch.hookFlush
+	if f.state.Swap(flushIsDue) == insideHook {
+		batch.Flush()
+	}
+	f.fired <- struct{}{}
+}
+
+// stop returns when the timer's function is done, or will not run.
+func (f *hookFlush) stop() {
+	if f.isSet && !f.timer.Stop() {
+		<-f.fired
+	}
+	f.isSet = false
+}
+
+func (batch *Batch) isFlushed() bool {
+	return len(batch.dirty)+len(batch.peers)+len(batch.run.ready) == 0 && batch.run.wait == nil &&
+		batch.delivered == 0
 }

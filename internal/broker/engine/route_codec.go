@@ -7,7 +7,6 @@ import (
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/broker/reroute"
 	"github.com/shoalmq/shoal/internal/state/record"
-	"github.com/shoalmq/shoal/internal/state/sequence"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -20,8 +19,9 @@ type Forwarded struct {
 	durability ack.Durability
 	Packet     packets.Publish
 	ID         MsgID
-	Sequence   sequence.ID
+	Sequence   core.SequenceID
 	publisher  string
+	user       string
 	expires    int64
 	shortened  uint32 // see limitExpiry
 	arrived    int64  // see Routed
@@ -48,6 +48,7 @@ const (
 	// The four bits from here say by how many milliseconds the linger is less than ack.MaxLinger.
 	forwardLingerShift = 16
 	forwardShortened   = 1 << 20 // see limitExpiry
+	forwardUser        = 1 << 21
 )
 
 // lingerOf returns the linger in the flags of a forwarded message.
@@ -62,15 +63,10 @@ func lingerOf(flags uint64) time.Duration {
 // that node chooses a member.
 func AppendForward(b []byte, r *Routed, groups []string) []byte {
 	p := &r.packet.Properties
-	flags := r.forwardFlags()
 	has := p.PayloadFormatIndicator.Set || p.ContentType.Set || p.ResponseTopic.Set ||
 		p.CorrelationData != nil || len(p.UserProperties) > 0
-	if has {
-		flags |= forwardProperties
-	}
-	if len(groups) > 0 {
-		flags |= forwardGroups
-	}
+	flags := r.forwardFlags() | flagIf(has, forwardProperties) |
+		flagIf(len(groups) > 0, forwardGroups)
 	b = append(codec.AppendUint(b, flags), byte(r.durability))
 	if r.target.IsSet() {
 		b = codec.AppendUint(codec.AppendUint(b, r.target.FailoverIndex), r.target.SentAt)
@@ -83,6 +79,9 @@ func AppendForward(b []byte, r *Routed, groups []string) []byte {
 	}
 	b = codec.AppendString(b, r.packet.TopicName)
 	b = codec.AppendString(b, r.publisher)
+	if r.user != "" {
+		b = codec.AppendString(b, r.user)
+	}
 	if r.expires != 0 {
 		b = codec.AppendUint(b, uint64(r.expires))
 	}
@@ -109,48 +108,32 @@ func AppendForward(b []byte, r *Routed, groups []string) []byte {
 
 // forwardFlags returns the flags that follow from r alone.
 func (r *Routed) forwardFlags() uint64 {
-	flags := uint64(r.QoS())
-	if r.packet.Retain {
-		flags |= record.FlagRetain
-	}
-	if r.origin != nil {
-		flags |= forwardOrigin
-	}
-	if r.expires != 0 {
-		flags |= forwardExpires
-	}
-	if r.shortened != 0 {
-		flags |= forwardShortened
-	}
-	if r.arrived != 0 {
-		flags |= forwardTimed
-	}
-	if r.groupsOnly {
-		flags |= forwardGroupsOnly
-	}
+	flags := uint64(r.QoS()) |
+		flagIf(r.packet.Retain, record.FlagRetain) |
+		flagIf(r.origin != nil, forwardOrigin) |
+		flagIf(r.user != "", forwardUser) |
+		flagIf(r.expires != 0, forwardExpires) |
+		flagIf(r.shortened != 0, forwardShortened) |
+		flagIf(r.arrived != 0, forwardTimed) |
+		flagIf(r.groupsOnly, forwardGroupsOnly) |
+		flagIf(r.fromEnded, forwardFromEnded) |
+		flagIf(r.target.IsSet(), forwardFailover) |
+		flagIf(r.possiblyDelivered, ForwardPossiblyDelivered) |
+		flagIf(len(r.target.SeenBy) > 0, forwardSeenBy) |
+		flagIf(r.sequence.Number != 0, forwardSequence) |
+		flagIf(r.sequenceFailed, forwardSequenceFailed)
 	if r.linger > 0 {
 		less := uint64((ack.MaxLinger - r.linger).Milliseconds())
 		flags |= forwardMayLinger | less<<forwardLingerShift
 	}
-	if r.fromEnded {
-		flags |= forwardFromEnded
-	}
-	if r.target.IsSet() {
-		flags |= forwardFailover
-	}
-	if r.possiblyDelivered {
-		flags |= ForwardPossiblyDelivered
-	}
-	if len(r.target.SeenBy) > 0 {
-		flags |= forwardSeenBy
-	}
-	if r.sequence.Number != 0 {
-		flags |= forwardSequence
-	}
-	if r.sequenceFailed {
-		flags |= forwardSequenceFailed
-	}
 	return flags
+}
+
+func flagIf(isSet bool, flag uint64) uint64 {
+	if isSet {
+		return flag
+	}
+	return 0
 }
 
 func appendNames(b []byte, names []string) []byte {
@@ -182,10 +165,13 @@ func (f *Forwarded) Read(rd *codec.Reader, now int64) {
 	}
 	f.ID = MsgID{Origin: rd.Uint(), Number: rd.Uint()}
 	if f.flags&forwardSequence != 0 {
-		f.Sequence = sequence.ID{Origin: f.ID.Origin, Number: rd.Uint()}
+		f.Sequence = core.SequenceID{Origin: f.ID.Origin, Number: rd.Uint()}
 	}
 	f.Packet.TopicName = rd.StringRef()
 	f.publisher = rd.StringRef()
+	if f.flags&forwardUser != 0 {
+		f.user = rd.StringRef()
+	}
 	var interval packets.Optional[uint32]
 	if f.flags&forwardExpires != 0 {
 		f.expires = int64(rd.Uint())

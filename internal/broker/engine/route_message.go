@@ -5,9 +5,8 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/outbox"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/broker/reroute"
-	"github.com/shoalmq/shoal/internal/broker/rights"
-	"github.com/shoalmq/shoal/internal/state/sequence"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/sessionkv"
 	"github.com/shoalmq/shoal/packets"
@@ -21,9 +20,10 @@ import (
 type Routed struct {
 	packet    *packets.Publish
 	publisher string   // ClientID
+	user      string   // see core.Message
 	from      *Session // nil if the publisher has no session on this node
 	id        core.ID
-	sequence  sequence.ID // zero unless the nodes share a store
+	sequence  core.SequenceID // zero unless the nodes share a store
 	nano      int64
 	expires   int64
 	shortened uint32 // see limitExpiry
@@ -81,13 +81,13 @@ type Routed struct {
 	// time.
 	skippedGroups []string
 
-	// borrowed: publisher refers to memory that is reused after the routing.
+	// borrowed: publisher and user refer to memory that is reused after the routing.
 	borrowed     bool
 	keepsPayload bool // see Batch.mayKeep
 	// target is set for a message that was on its way to a node that was evicted.
 	target reroute.Target
-	// routedIndex is the last log index that this node had begun to apply before it chose the nodes
-	// that get the message.
+	// routedIndex is the last log index that this node had started to apply before it chose the
+	// nodes that get the message.
 	routedIndex uint64
 	// senderIndex is the routedIndex of the node that sent the message here. It is 0 for a message
 	// that was published on this node.
@@ -116,15 +116,15 @@ func (r *Routed) Packet() *packets.Publish { return r.packet }
 // Publisher returns the ClientID of the publisher.
 func (r *Routed) Publisher() string { return r.publisher }
 
-func (r *Routed) forRights() rights.Message {
-	return rights.Message{Topic: r.packet.TopicName, Publisher: r.publisher}
+func (r *Routed) forRights() access.GrantedMessage {
+	return access.GrantedMessage{Topic: r.packet.TopicName, Publisher: r.publisher}
 }
 
 // ID returns the ID of the message.
 func (r *Routed) ID() core.ID { return r.id }
 
 // Sequence returns the publish sequence of the message; zero without a shared store.
-func (r *Routed) Sequence() sequence.ID { return r.sequence }
+func (r *Routed) Sequence() core.SequenceID { return r.sequence }
 
 // Wait returns what the acknowledgement waits for, or nil if that is nothing.
 func (r *Routed) Wait() *ack.Pending { return r.wait }
@@ -179,6 +179,16 @@ func (r *Routed) begin(p *packets.Publish, publisher string, from *Session, batc
 	}
 }
 
+// userLevel is the format level from which messages have a user.
+const userLevel = 11
+
+// setUser gives a new message the user of its publisher, if all nodes can read that.
+func (r *Routed) setUser(b *Broker, user string) {
+	if user != "" && b.cluster.allHaveLevel(userLevel) {
+		r.user = user
+	}
+}
+
 // expireFrom lets the Message Expiry Interval run from an earlier time than that of begin.
 func (r *Routed) expireFrom(received int64) {
 	if r.expires != 0 {
@@ -220,19 +230,18 @@ func (r *Routed) Message() *core.Message {
 	if r.msg == nil {
 		switch {
 		case r.borrowed:
-			r.msg = core.NewMessage(r.packet, r.publisher, r.nano)
-			r.publisher = r.msg.Publisher
+			r.msg = core.NewMessageOf(r.packet, r.publisher, r.user, r.nano)
+			r.publisher, r.user = r.msg.Publisher, r.msg.User
 			r.borrowed = false
 		case r.keepsPayload:
 			bare := *r.packet
 			bare.Payload = nil
-			r.msg = core.NewMessage(&bare, "", r.nano)
-			r.msg.Publisher = r.publisher
+			r.msg = core.NewMessage(&bare, r.nano)
 			r.msg.Payload = r.packet.Payload
 		default:
-			r.msg = core.NewMessage(r.packet, "", r.nano)
-			r.msg.Publisher = r.publisher
+			r.msg = core.NewMessage(r.packet, r.nano)
 		}
+		r.msg.Publisher, r.msg.User = r.publisher, r.user
 		r.msg.ID = r.id
 		r.msg.QoS = r.QoS()
 		r.msg.Expires = r.expires
@@ -250,7 +259,7 @@ func (r *Routed) Message() *core.Message {
 func (r *Routed) beginAgain(p *packets.Publish, m *core.Message, nano int64) {
 	r.Reset()
 	r.packet = p
-	r.publisher = m.Publisher
+	r.publisher, r.user = m.Publisher, m.User
 	r.nano = nano
 	r.id = m.ID
 	r.expires = m.Expires
@@ -317,8 +326,8 @@ func (r *Routed) frame(v packets.Version) []byte {
 	return *buf
 }
 
-// BeginForwarded prepares r for a message from another node, which had begun to apply the log entry
-// index when it chose this one.
+// BeginForwarded prepares r for a message from another node, which had started to apply the log
+// entry index when it chose this one.
 func (r *Routed) BeginForwarded(f *Forwarded, index uint64, nano int64) {
 	r.beginDecoded(f, nano)
 	r.senderIndex = index
@@ -340,7 +349,7 @@ func (r *Routed) BeginReturned(f *Forwarded, to reroute.Target, failed bool, nan
 func (r *Routed) beginDecoded(f *Forwarded, nano int64) {
 	r.Reset()
 	r.packet = &f.Packet
-	r.publisher = f.publisher
+	r.publisher, r.user = f.publisher, f.user
 	r.borrowed = true
 	r.nano = nano
 	r.id = f.ID
@@ -353,7 +362,7 @@ func (r *Routed) beginDecoded(f *Forwarded, nano int64) {
 
 // BeginWaiting prepares batch.r for a message that has waited on this node, or was relayed to it.
 // id is its publish sequence. For possiblyDelivered, see Routed.
-func (batch *Batch) BeginWaiting(m *core.Message, id sequence.ID, possiblyDelivered bool) {
+func (batch *Batch) BeginWaiting(m *core.Message, id core.SequenceID, possiblyDelivered bool) {
 	p := publishOfShared(m)
 	batch.routed.beginAgain(&p, m, batch.nano)
 	batch.routed.origin = m.Origin
@@ -370,6 +379,6 @@ func (r *Routed) LimitToGroups() { r.groupsOnly = true }
 // SkipGroup records that a shared group got the message when it was published the first time.
 func (r *Routed) SkipGroup(name string) { r.skippedGroups = append(r.skippedGroups, name) }
 
-// RoutedAt records the last log index that this node had begun to apply when it chose the other
+// RoutedAt records the last log index that this node had started to apply when it chose the other
 // nodes that get the message.
 func (r *Routed) RoutedAt(index uint64) { r.routedIndex = index }

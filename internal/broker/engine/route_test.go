@@ -47,8 +47,8 @@ func testMemberLeavesWhileItIsChosen(t *testing.T) {
 	require.NoError(t, b.Start(t.Context()))
 	t.Cleanup(func() { _ = b.Shutdown(context.WithoutCancel(t.Context())) })
 	online := func(s *Session, is bool) {
-		s.mu.Lock()
-		defer s.mu.Unlock()
+		s.lock()
+		defer s.unlock()
 		s.setOnline(is)
 	}
 	const name = "$share/g/t"
@@ -73,7 +73,7 @@ func testMemberLeavesWhileItIsChosen(t *testing.T) {
 }
 
 // TestDurabilityTravels checks that a forwarded message has the same durability on the other node,
-// also when it is sent again after a loss.
+// even when it is sent again after a loss.
 func TestDurabilityTravels(t *testing.T) {
 	for d := ack.DurabilityDefault; d <= ack.DurabilityFsync; d++ {
 		p := packets.Publish{TopicName: "t", QoS: 1, Payload: []byte("x")}

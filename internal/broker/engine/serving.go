@@ -7,18 +7,18 @@ import (
 )
 
 // A node acts only while it serves. Without a lease, its copy of the replicated state may be old or
-// empty, and other nodes may have taken over its sessions. So everything that the program asks of
-// the cluster passes one of the functions of this file:
+// empty, and other nodes may have taken over its sessions. So everything that the application asks
+// of the cluster passes one of the functions of this file:
 //
-//   - A call that reads, or acts on what it has read, begins with AwaitCurrent.
-//   - A call that may wait for a cluster to form begins with AwaitServing.
-//   - Code of the program that must run on only one node gets the context of WhileServing.
+//   - A call that reads, or acts on what it has read, starts with AwaitCurrent.
+//   - A call that may wait for a cluster to form starts with AwaitServing.
+//   - Code of the application that must run on only one node gets the context of WhileServing.
 //
 // A single broker always serves. TestNodeActsOnlyWhileItServes in package admin tries every method
 // and route.
 
-// Serving reports whether this node may act for its cluster now.
-func (b *Broker) Serving() bool { return b.serving() }
+// Serving reports whether this node may accept messages, and act for its cluster now.
+func (b *Broker) Serving() bool { return b.cluster == nil || b.cluster.Serving() }
 
 // AwaitServing waits until the broker runs and serves, or ctx ends. On a witness it fails at once.
 func (b *Broker) AwaitServing(ctx context.Context) error {

@@ -7,25 +7,19 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/access"
+	"github.com/shoalmq/shoal/internal/broker/backpressure"
 	"github.com/shoalmq/shoal/internal/broker/limits"
-	"github.com/shoalmq/shoal/internal/broker/ownqueue"
-	"github.com/shoalmq/shoal/internal/broker/phase"
-	"github.com/shoalmq/shoal/internal/broker/quota"
-	"github.com/shoalmq/shoal/internal/broker/reroute"
-	"github.com/shoalmq/shoal/internal/broker/rights"
-	"github.com/shoalmq/shoal/internal/broker/takeover"
-	"github.com/shoalmq/shoal/internal/broker/view"
-	"github.com/shoalmq/shoal/internal/state/cursor"
+	"github.com/shoalmq/shoal/internal/broker/monitor"
 	core "github.com/shoalmq/shoal/internal/state/session"
-	"github.com/shoalmq/shoal/internal/store/kv"
-	"github.com/shoalmq/shoal/internal/store/spool"
 	"github.com/shoalmq/shoal/packets"
 )
 
 // Session is a client's session on this node while it is live: the protocol state (core), and what
 // the broker knows about it. session_sleep.go says how it becomes a record.
 //
-// With more than 632 bytes, each session would take 64 more, in the allocator's next size class.
+// With one more word, a session and its Place would take 64 more bytes, in the allocator's next
+// size class.
 //
 // It has no goroutine. The reader of its connection, the readers of publishers, timers and the
 // requests of other nodes all use it with mu held, which guards the fields below it unless their
@@ -44,91 +38,67 @@ type Session struct {
 	several atomic.Bool
 	// inAbsent is set while the subscriptions are in Sessions.absent, and changes with mu held.
 	inAbsent atomic.Bool
-	expiry   uint32 // guarded by mu
-	// term is the term of this node in which it got the session; see IsOutdated.
-	term    atomic.Uint64
-	created int64                            // when this node got the session, in Unix nanoseconds
-	history atomic.Pointer[view.LiveHistory] // nil until something has gone wrong
-	// own is nil for the session of a client. The pointer never changes.
-	own *ownQueue
-	// failovers is set before other goroutines know the session; see node/failover.go.
-	failovers reroute.History
+	expiry   uint32                              // guarded by mu
+	created  int64                               // when it came to this node, in Unix nanoseconds
+	history  atomic.Pointer[monitor.LiveHistory] // nil until something has gone wrong
+	// system is nil for the session of a client. The pointer never changes.
+	system *SystemQueue
+	place  *Place // nil on a single broker; the pointer never changes
 
-	mu      sync.Mutex // taken before Conn.mu; never held across I/O or user code
-	phase   phase.Phase
+	mu      sync.Mutex // see lock and unlock; never held across I/O or user code
+	phase   Phase
 	durable bool // the journal stores the session; see setDurable
-	began   view.BeginCause
+	began   monitor.BeginCause
 	// These are set while the session waits for letSessionsSleep, and for checkAbsent.
 	sleepDue, checkDue bool
+	due                due // the steps for unlock; see session_lock.go
 	// rightsStamp says when the subscriptions were checked, and is 0 if they were not.
-	rightsStamp   rights.Stamp
+	rightsStamp   access.Stamp
 	conn          *Conn                // nil while the client is disconnected
 	lastBroadcast uint64               // its position, while inAbsent is set
-	unread        *UnreadSession       // nil unless the queue is only in the store of the cluster
 	extras        *sessionExtras       // nil while none of them is set
-	restrictions  *rights.Restrictions // nil if the client may read all topics of subs
+	restrictions  *access.Restrictions // nil if the client may read all topics of subs
 	limits        *limits.Active       // for the client that connected last
-	charge        quota.Charge
+	charge        limits.Charge
 	subs          subscriptionSet
 	will          *Will
 	expiresAt     int64       // its time in Sessions.timers, or 0
 	replays       *replayLine // retained messages that are still to be sent, or nil
 
-	queue   core.Session
+	queue   storedQueue
 	shares  int32 // number of shared subscriptions
 	storing bool  // QoS 2 messages are sent only when they are stored
 	resumed bool  // the last CONNACK had Session Present
 	// hasPosition is set while the store has a lastBroadcast. hasTaken is set if the store may lack
 	// entries for broadcasts that it has.
 	hasPosition, hasTaken bool
-	paging                *paging        // nil until the queue is paged
-	sums                  *spool.Summary // nil until a single broker needs it
 	// changes belongs to the store, which records there what it has not stored yet; nil if there is
 	// nothing.
 	changes any
-	// fence guards this node's writes of the session to a store that all nodes share. See
-	// store_shared.go.
-	fence kv.Fence
 	// cleared is created when the session ends here, and closed when its subscriptions have been
 	// removed from the index.
-	cleared chan struct{}
-	creator compactCreator
-	epoch   uint64 // of the last claim of the ClientID, in a cluster
-	// servedEpoch is the epoch of the last claim for which this node served the session. It is 0 if
-	// the node has restored the session and no client has resumed it since.
-	servedEpoch    uint64
+	cleared        chan struct{}
+	creator        compactCreator
 	disconnectedAt int64      // in Unix nanoseconds; 0 if no client has left it yet
-	oldConn        *Conn      // the previous connection, until it has stopped
 	lastConn       *endedConn // nil until a connection to this node has ended
-	// lastTransferred is the number of the last entry that came with the session from its previous
-	// owner node, and that all nodes know.
-	lastTransferred uint64
 }
 
-func (s *Session) initQueue() { s.queue = *core.New(&s.limits.Core, (*SessionLog)(s), &s.b.rings) }
-
-// queueSize returns the size of the queue. The caller holds s.mu.
-func (s *Session) queueSize() quota.Size {
-	return quota.Size{Len: s.queue.Len(), Bytes: s.queue.Bytes()}
-}
-
-// sessionExtras are needed only around a move, a failover or a change of rights, or for a slow
+// sessionExtras are needed only around a move, a failover or a change of permissions, or for a slow
 // member of groups or a protected client. They are guarded by Session.mu.
 type sessionExtras struct {
-	PhaseData
-	offered *takeover.Offer   // nil if no other node has asked for the session
-	move    *takeover.Arrival // nil unless it brings the session here; see store_shared.go
+	transit transit
+	oldConn *Conn // a connection that was taken from the session, until it has stopped
 	// quiescent is closed when all QoS 2 messages from the client have been delivered to their
 	// recipients. It is nil if nobody waits for that.
 	quiescent chan struct{}
-	seen      *reroute.Seen // nil unless copies may arrive that were on their way to a failed node
-	// firstUnchecked is the first entry that was taken while the rights were outdated, or 0.
+	// firstUnchecked is the first entry that was taken while the permissions were outdated, or 0.
 	firstUnchecked uint64
-	room           syncx.Broadcast     // wakes SendDirect and the StreamReaders
-	readers        []*Subscription     // those with a cursor, while the client is connected
-	prepared       *cursor.Cursor      // see PrepareCursor
-	stallWatch     *stallWatch         // nil unless a member of groups has a backlog
-	protected      *ownqueue.Protected // nil unless the client's full queue refuses publishers
+	room           syncx.Broadcast // wakes SendDirect and the StreamReaders
+	readers        []*Subscription // those with a cursor, while the client is connected
+	prepared       *core.Cursor    // see PrepareCursor
+	stallWatch     *stallWatch     // nil unless a member of groups has a backlog
+	// protected is nil unless the client's full queue refuses publishers.
+	protected *backpressure.ProtectedLimit
 }
 
 // ensureExtras returns the extras for writing.
@@ -161,16 +131,13 @@ func (s *Session) releaseExtras() {
 func (s *Session) ClientID() string { return s.clientID }
 
 // Queue returns the protocol state and the messages. The caller holds the session's lock.
-func (s *Session) Queue() *core.Session { return &s.queue }
+func (s *Session) Queue() *core.Session { return &s.queue.Session }
 
 // Phase returns the phase. The caller holds the session's lock.
-func (s *Session) Phase() phase.Phase { return s.phase }
+func (s *Session) Phase() Phase { return s.phase }
 
 // Expiry returns the Session Expiry Interval, in seconds.
 func (s *Session) Expiry() uint32 { return s.expiry }
-
-// Epoch returns the epoch of the client's last claim. The caller holds the session's lock.
-func (s *Session) Epoch() uint64 { return s.epoch }
 
 // Durable reports whether the session is stored. The caller holds the session's lock.
 func (s *Session) Durable() bool { return s.durable }
@@ -178,23 +145,15 @@ func (s *Session) Durable() bool { return s.durable }
 // Changes returns the argument of SetChanges. The caller holds the session's lock.
 func (s *Session) Changes() any { return s.changes }
 
-// FailoverIndex returns the log index of the failover that brought the session here, or 0.
-func (s *Session) FailoverIndex() uint64 { return s.failovers.Last() }
-
 // Created returns when this node has got the session, in Unix nanoseconds.
 func (s *Session) Created() int64 { return s.created }
 
-// LastTransferred returns the number of the last entry from the previous owner node.
-func (s *Session) LastTransferred() uint64 {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.lastTransferred
+// currentConn returns the connection, or nil. The caller does not hold s.mu.
+func (s *Session) currentConn() *Conn {
+	s.lock()
+	defer s.unlock()
+	return s.conn
 }
-
-// Fence returns the Fence for writes to a shared store. The caller holds the session's lock.
-func (s *Session) Fence() kv.Fence { return s.fence }
-
-func (s *Session) version() packets.Version { return s.queue.Version() }
 
 // takeConn detaches the session's connection and returns it, or nil if there is none. After this,
 // the connection neither delivers nor acknowledges messages [MQTT-3.1.4-3]. The caller holds s.mu.
@@ -202,36 +161,37 @@ func (s *Session) takeConn() *Conn {
 	c := s.conn
 	if c != nil {
 		c.fenced.Store(uint32(packets.SessionTakenOver))
-		s.endQoS0(c)
-		s.conn = nil
-		s.oldConn = c
-		s.pauseReaders()
-		s.notifyReplays()
-		s.setOnline(false)
-		c.leaveRights()
-		s.queue.Detach()
-		s.disconnectedAt = s.b.Nano()
+		s.ensureExtras().oldConn = c
+		s.unlink(c)
 	}
 	return c
 }
 
+// unlink separates the session from its connection. The caller holds s.mu.
+func (s *Session) unlink(c *Conn) {
+	s.endQoS0(c)
+	s.conn = nil
+	s.pauseReaders()
+	s.setOnline(false)
+	c.leaveRights()
+	s.queue.Detach()
+	s.disconnectedAt = s.b.Nano()
+}
+
 // setOnline records whether the session has a connection. The caller holds s.mu.
 func (s *Session) setOnline(online bool) {
+	s.mark(connChanged)
 	if s.online.Swap(online) == online {
 		return
 	}
 	s.stalled.Store(false)
-	s.updateQueuedBytes() // see queueChanged
 	switch {
-	case isReserved(s.clientID): // the broker's own sessions are no clients
+	case s.system != nil: // a system session is no client
 	case online:
 		s.b.counters.Online.Add(1)
 		s.b.counters.Clients.Add(1)
 	default:
 		s.b.counters.Online.Add(-1)
-	}
-	if !online {
-		s.sleepLater()
 	}
 	s.refreshGroups()
 }
@@ -244,31 +204,25 @@ func (s *Session) refreshGroups() {
 	}
 	for sub := range s.subs.Shared() {
 		s.b.refreshMember(sub)
-		if cl := s.b.cluster; cl != nil {
-			cl.routes.Refresh(sub.filter)
-		}
+		s.b.cluster.refreshRoute(sub.filter)
 	}
 }
 
 func (b *Broker) newSession(id string) *Session {
-	s := &Session{b: b, clientID: id, number: b.sessions.numbers.Add(1), limits: b.limits.Load()}
-	s.created = b.Nano()
-	if isReserved(id) {
-		parts := quota.Parts{Accounts: &b.totals.Accounts, HasLimit: b.hasQueueLimit}
-		s.own = &ownQueue{Queue: ownqueue.New(id, &b.own.Settings, parts)}
-	}
+	s := b.blankSession()
+	s.clientID, s.number, s.created = id, b.sessions.numbers.Add(1), b.Nano()
+	s.limits, s.system = b.limits.Load(), newSystemQueue(s)
 	s.initQueue()
-	if b.cluster != nil {
-		s.term.Store(b.cluster.Term())
-	}
 	return s
 }
 
-// sendQueued sends the messages that the client may get now. The caller holds s.mu, and flushes
-// s.conn afterwards.
+// sendQueued sends the messages that the client may get now. It is the step dueSend.
 func (s *Session) sendQueued(now int64) {
 	c := s.conn
 	if c == nil || !s.phase.Lives() { // another node sends the rest
+		return
+	}
+	if s.system != nil && !s.bridge().prepareSend(now) {
 		return
 	}
 	if (s.queue.Len() > 0 || s.hasWaitingQoS0(c)) && !c.isAuthorized(now) {
@@ -276,7 +230,6 @@ func (s *Session) sendQueued(now int64) {
 		return
 	}
 	s.send(c, now)
-	s.notifyReplays()
 }
 
 // send is sendQueued without the check of the client's authorization. The caller holds s.mu.
@@ -295,8 +248,10 @@ func (s *Session) send(c *Conn, now int64) {
 	if s.shares > 0 {
 		s.watchStall(c, now)
 	}
-	s.page(now)
-	s.acquireLocks()
+	s.mark(duePage | dueWake)
+	if entries := s.queue.NextToLock(); len(entries) > 0 { // only in a cluster
+		s.place.acquireLocks(entries)
+	}
 	s.interceptLater(c)
 }
 
@@ -304,20 +259,12 @@ func (s *Session) send(c *Conn, now int64) {
 // the result of Will.cancelByClient.
 func (c *Conn) detach() (cancelled <-chan struct{}) {
 	s := c.s
-	s.mu.Lock()
+	s.lock()
 	if s.conn != c {
-		s.mu.Unlock()
+		s.unlock()
 		return nil // the client connected again, and closeConn has done the rest
 	}
-	now := s.b.Nano()
-	s.endQoS0(c)
-	s.conn = nil
-	s.pauseReaders()
-	s.notifyReplays()
-	s.setOnline(false)
-	c.leaveRights()
-	s.queue.Detach()
-	s.disconnectedAt = now
+	s.unlink(c)
 	if s.will != nil && (!c.will || c.suppressesWill()) {
 		// the client sent DISCONNECT [MQTT-3.14.4-3], or has reconnected
 		cancelled = s.will.cancelByClient()
@@ -326,7 +273,6 @@ func (c *Conn) detach() (cancelled <-chan struct{}) {
 	over := s.expiry == 0
 	if !over {
 		s.startExpiry(time.Duration(s.expiry) * time.Second)
-		s.page(now)
 	}
 	if !over || s.durable {
 		s.LogMeta() // so that a successor knows that nothing more was sent
@@ -336,7 +282,7 @@ func (c *Conn) detach() (cancelled <-chan struct{}) {
 	if over {
 		cleanUp = s.markEnded()
 	}
-	s.mu.Unlock()
+	s.unlock()
 
 	if !over {
 		s.redeliverGroups()

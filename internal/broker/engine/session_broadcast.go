@@ -13,18 +13,18 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/broker/listlimit"
-	"github.com/shoalmq/shoal/internal/broker/rights"
-	"github.com/shoalmq/shoal/internal/state/broadcast"
+	"github.com/shoalmq/shoal/internal/broker/access"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/state/dedup"
+	"github.com/shoalmq/shoal/internal/state/fanout"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
 
-// A session whose subscriptions are in Sessions.absent has a position in the list of broadcasts,
-// whether it sleeps or not. It takes what it has missed before it gets another message, and before
-// its subscriptions change. The limits of its queue apply then, as to any message. The caller holds
+// A session whose subscriptions are in Sessions.absent has a position in the fan-out log, whether
+// it hibernates or not. It takes what it has missed before it gets another message, and before its
+// subscriptions change. The limits of its queue apply then, as to any message. The caller holds
 // s.mu for the methods here, except for CatchUp.
 
 const (
@@ -43,7 +43,7 @@ var errManyReturn = &errs.Error{
 // and with pauses, because the changes of all other clients would otherwise stand behind a whole
 // fleet that returns. s may be nil.
 func (s *Session) CatchUp(ctx context.Context) error {
-	if s == nil || !s.inAbsent.Load() || s.b.journal == nil || !s.b.storesBroadcasts() {
+	if s == nil || !s.inAbsent.Load() || s.b.journal == nil || !s.b.StoresBroadcasts() {
 		return nil
 	}
 	q := &s.b.broadcasts
@@ -58,7 +58,7 @@ func (s *Session) CatchUp(ctx context.Context) error {
 	if !hasMany() {
 		return nil
 	}
-	var pace *listlimit.Pace
+	var pace *limits.FanoutPace
 	select {
 	case pace = <-q.pace:
 		defer func() { q.pace <- pace }()
@@ -90,7 +90,7 @@ func (s *Session) hasMissedMany() bool {
 	}
 	s.b.broadcasts.mu.RLock()
 	defer s.b.broadcasts.mu.RUnlock()
-	count := s.subscriptionsIn(&s.b.broadcasts.list).count
+	count := s.subscriptionsInList().count
 	return count >= manyMissed || count > 0 && s.b.sleepsAtOnce()
 }
 
@@ -122,7 +122,7 @@ func (s *Session) takePage(last uint64) int {
 	q := &s.b.broadcasts
 	q.mu.RLock()
 	defer q.mu.RUnlock()
-	subs := s.subscriptionsIn(&q.list)
+	subs := s.subscriptionsInList()
 	if subs.count > 0 && !s.phase.Collects() {
 		last = min(last, subs.first+uint64(s.b.pageNumbers(len(subs.byTopic))))
 	} else {
@@ -141,7 +141,7 @@ func (b *Broker) pageNumbers(topics int) int {
 
 // takeFromList is takeMissed in one step, for a caller that holds broadcasts.mu.
 func (s *Session) takeFromList() {
-	s.takeFrom(s.subscriptionsIn(&s.b.broadcasts.list), math.MaxUint64)
+	s.takeFrom(s.subscriptionsInList(), math.MaxUint64)
 }
 
 // takeFrom takes the broadcasts up to a result of List.Cut. The caller holds broadcasts.mu.
@@ -152,14 +152,14 @@ func (s *Session) takeFrom(subs matching, through uint64) int {
 	for _, o := range q.untold {
 		s.noteLost(o.Broadcast)
 	}
-	missed := s.missedIn(&q.list, subs.all, through)
+	missed := s.missedBy(subs.all, through)
 	if len(missed) == 0 {
 		return 0
 	}
 	batch := s.b.NewBatch()
 	defer batch.Release()
 	// Copies of inherited messages may still arrive, or are among these.
-	isRerouted := func(bc *broadcast.Broadcast) bool { return bc.ReroutedAt != 0 }
+	isRerouted := func(bc *fanout.Broadcast) bool { return bc.ReroutedAt != 0 }
 	expectsCopies := time.Since(q.indexedAt) < dedup.RerouteTimeout ||
 		slices.ContainsFunc(missed, isRerouted)
 	for _, bc := range missed {
@@ -176,9 +176,9 @@ func (s *Session) takeFrom(subs matching, through uint64) int {
 }
 
 // beginBroadcast makes a broadcast the routed message. The caller holds broadcasts.mu.
-func (batch *Batch) beginBroadcast(bc *broadcast.Broadcast) {
+func (batch *Batch) beginBroadcast(bc *fanout.Broadcast) {
 	r := &batch.routed
-	batch.recipients = broadcast.ManyRecipients
+	batch.recipients = fanout.ManyRecipients
 	p := publishOfShared(bc.Msg) // not batch.pub, into whose slices the next packet is decoded
 	r.beginAgain(&p, bc.Msg, batch.nano)
 	r.target.FailoverIndex = bc.ReroutedAt
@@ -201,8 +201,8 @@ func (s *Session) deliverMissed(batch *Batch, entries []missedEntry) {
 	}
 	for i := range entries {
 		e := &entries[i]
-		e.Listed = s.b.MarksListed()
-		s.markIfRepeated(&e.Entry, e.Msg.Origin) // also if its exchange is over
+		e.Listed = s.b.StoresBroadcasts()
+		s.place.markIfRepeated(&e.Entry, e.Msg.Origin) // also if its exchange is over
 		taken := false
 		if s.queuesMissed(e) {
 			taken = s.enqueue(batch, e.sub, &e.Entry, s.b.filterOf(e.sub))
@@ -248,12 +248,12 @@ func (m matching) apart() iter.Seq[matching] {
 	}
 }
 
-func (s *Session) subscriptionsIn(list *broadcast.List) (m matching) {
+func (s *Session) subscriptionsInList() (m matching) {
 	for sub := range s.subs.All() {
 		if sub.shared {
 			continue
 		}
-		for topic, later := range list.Matching(sub.filter, s.lastBroadcast) {
+		for topic, later := range s.b.broadcasts.list.Matching(sub.filter, s.lastBroadcast) {
 			if m.byTopic == nil {
 				m.byTopic = make(map[string][]*Subscription)
 				m.first = math.MaxUint64
@@ -269,23 +269,22 @@ func (s *Session) subscriptionsIn(list *broadcast.List) (m matching) {
 	return m
 }
 
-// missedIn is List.Missed for some subscriptions.
-func (s *Session) missedIn(list *broadcast.List, subs []*Subscription, through uint64,
-) []*broadcast.Broadcast {
+// missedBy is List.Missed for some subscriptions.
+func (s *Session) missedBy(subs []*Subscription, through uint64) []*fanout.Broadcast {
 	if len(subs) == 0 {
 		return nil
 	}
-	r := broadcast.Reader{
-		ClientID: s.clientID, Failovers: s.failovers.All(), Position: s.lastBroadcast,
+	r := fanout.Reader{
+		ClientID: s.clientID, Failovers: s.place.failoverIndexes(), Position: s.lastBroadcast,
 		Through: through, Queued: s.lastBroadcast,
 	}
-	if s.unread != nil && s.phase.Collects() {
-		r.Queued = s.unread.lastBroadcast
+	if u := s.place.Unread(); u != nil && s.phase.Collects() {
+		r.Queued = u.lastBroadcast
 	}
 	for _, sub := range subs {
 		r.Filters = append(r.Filters, sub.filter)
 	}
-	return list.Missed(&r)
+	return s.b.broadcasts.list.Missed(&r)
 }
 
 // missedEntry is an entry for a broadcast, with the first subscription that it is for.
@@ -296,11 +295,11 @@ type missedEntry struct {
 
 // entriesFor returns the entries that some subscriptions get of a broadcast. That is at most one
 // [MQTT-3.3.4-2, -4], except with WithDeliveryPerSubscription.
-func (s *Session) entriesFor(bc *broadcast.Broadcast, subs []*Subscription) (list []missedEntry) {
+func (s *Session) entriesFor(bc *fanout.Broadcast, subs []*Subscription) (list []missedEntry) {
 	m := bc.Msg
 	for _, sub := range subs {
 		if !topics.Match(sub.filter, m.TopicName) || sub.isLaterThan(m.ID, bc.FirstBatch) ||
-			!s.takesFor(sub, rights.Message{Topic: m.TopicName, Publisher: m.Publisher}) {
+			!s.takesFor(sub, access.GrantedMessage{Topic: m.TopicName, Publisher: m.Publisher}) {
 			continue
 		}
 		if len(list) == 0 || s.b.cfg.PerSubscription {
@@ -314,14 +313,19 @@ func (s *Session) entriesFor(bc *broadcast.Broadcast, subs []*Subscription) (lis
 	return list
 }
 
-// missedEntries returns the entries that the session would take from a list, whatever its limits.
-func (s *Session) missedEntries(list *broadcast.List) []core.Entry {
-	return s.missedEntriesOf(list, s.subscriptionsIn(list))
+// missedEntries returns the entries that the session would take from the list, whatever its limits.
+func (s *Session) missedEntries() []core.Entry {
+	if !s.lags() {
+		return nil
+	}
+	s.b.broadcasts.mu.RLock()
+	defer s.b.broadcasts.mu.RUnlock()
+	return s.missedEntriesOf(s.subscriptionsInList())
 }
 
-// missedEntriesOf is missedEntries for some subscriptions.
-func (s *Session) missedEntriesOf(list *broadcast.List, subs matching) (entries []core.Entry) {
-	for _, bc := range s.missedIn(list, subs.all, math.MaxUint64) {
+// missedEntriesOf is missedEntries for some subscriptions. The caller holds broadcasts.mu.
+func (s *Session) missedEntriesOf(subs matching) (entries []core.Entry) {
+	for _, bc := range s.missedBy(subs.all, math.MaxUint64) {
 		s.withRightsOf(bc, func() {
 			for _, e := range s.entriesFor(bc, subs.byTopic[bc.Msg.TopicName]) {
 				if s.queuesMissed(&e) {
@@ -335,31 +339,20 @@ func (s *Session) missedEntriesOf(list *broadcast.List, subs matching) (entries 
 	return entries
 }
 
-// waitingInList returns those of missedEntries for which the queue has room.
+// waitingInList returns those of missedEntries for which the queue has space.
 func (s *Session) waitingInList() []core.Entry {
 	room := s.missedSize().Len
 	if room == 0 {
 		return nil
 	}
-	s.b.broadcasts.mu.RLock()
-	defer s.b.broadcasts.mu.RUnlock()
-	entries := s.missedEntries(&s.b.broadcasts.list)
+	entries := s.missedEntries()
 	return entries[:min(room, len(entries))]
 }
 
 // dropMissed reports the broadcasts that an ending session has not taken.
 func (s *Session) dropMissed() {
-	if !s.lags() {
-		return
-	}
-	s.b.broadcasts.mu.RLock()
-	entries := s.missedEntries(&s.b.broadcasts.list)
-	s.b.broadcasts.mu.RUnlock()
-	for _, e := range entries {
-		s.b.drops.Drop(metrics.DroppedEvent{
-			ClientID: s.clientID, TopicName: e.Msg.TopicName, QoS: e.QoS,
-			Reason: metrics.DropSessionEnded,
-		})
+	for _, e := range s.missedEntries() {
+		s.dropped(e.Msg.TopicName, e.QoS, metrics.DropSessionEnded)
 	}
 }
 
@@ -384,7 +377,7 @@ func (s *Session) missedSize() core.Size {
 	q.mu.RLock()
 	defer q.mu.RUnlock()
 	var size core.Size
-	for subs := range s.subscriptionsIn(&q.list).apart() {
+	for subs := range s.subscriptionsInList().apart() {
 		part := s.missedSizeOf(subs)
 		size.Len += part.Len
 		size.Bytes += part.Bytes
@@ -409,7 +402,7 @@ func (s *Session) missedSizeOf(subs matching) core.Size {
 	defer q.sizes.mu.Unlock()
 	size, known := q.sizes.byKey[string(key)]
 	if !known {
-		for _, e := range s.missedEntriesOf(&q.list, subs) {
+		for _, e := range s.missedEntriesOf(subs) {
 			size.Len++
 			size.Bytes += e.Msg.Cost()
 		}
@@ -425,7 +418,7 @@ func (s *Session) missedSizeOf(subs matching) core.Size {
 // appendMissedKey appends what missedEntries depends on, apart from the rare exceptions of a
 // rerouted or repeated message.
 func (s *Session) appendMissedKey(key []byte, subs []*Subscription) []byte {
-	for _, n := range append(s.failovers.All(), 0, s.lastBroadcast, uint64(s.rightsStamp)) {
+	for _, n := range append(s.place.failoverIndexes(), 0, s.lastBroadcast, uint64(s.rightsStamp)) {
 		key = codec.AppendUint(key, n)
 	}
 	for _, sub := range subs {
@@ -445,7 +438,7 @@ func (s *Session) LastBroadcast() uint64 {
 	return s.lastBroadcast
 }
 
-func (s *Session) needsPosition() bool { return s.inAbsent.Load() && s.b.storesBroadcasts() }
+func (s *Session) needsPosition() bool { return s.inAbsent.Load() && s.b.StoresBroadcasts() }
 
 // storePosition stores the position, or that the session has none any more. That waits for
 // FinishRestore while the entries are only collected.
@@ -466,7 +459,7 @@ func (s *Session) reviewPosition() {
 // position is what a pass over Sessions.absent needs to know of a session.
 type position struct {
 	lastBroadcast         uint64
-	rightsStamp           rights.Stamp
+	rightsStamp           access.Stamp
 	hasPosition, mayCheck bool
 	hasLoss               bool
 }

@@ -2,34 +2,31 @@ package engine
 
 import (
 	"context"
-	"errors"
 	"slices"
 
-	"github.com/shoalmq/shoal/internal/base/errs"
-	"github.com/shoalmq/shoal/internal/broker/phase"
-	"github.com/shoalmq/shoal/internal/state/fsm"
+	"github.com/shoalmq/shoal/internal/state/naming"
 	core "github.com/shoalmq/shoal/internal/state/session"
 )
 
 // End ends the session and deletes its state [MQTT-4.1.0-2]. It may be called twice.
 func (s *Session) End() {
-	s.mu.Lock()
+	s.lock()
 	cleanUp := s.markEnded()
-	s.mu.Unlock()
+	s.unlock()
 	cleanUp()
 }
 
 // markEnded ends the session, so that no client can resume it. The caller holds s.mu, and calls
 // cleanUp after it has released the lock.
 func (s *Session) markEnded() (cleanUp func()) {
-	if s.cleared != nil || s.phase == phase.Asleep {
+	if s.cleared != nil || s.phase == PhaseAsleep {
 		return func() {}
 	}
 	s.releaseAllHeld(s.b.Nano())
-	moved := !s.enter(phase.Ended) // another node has the session
+	moved := !s.enter(PhaseEnded) // another node has the session
 	s.cleared = make(chan struct{})
 	remember := s.leaveHistory(moved)
-	s.recordLastNumber()
+	s.place.recordLastNumber()
 	s.removeFromQuota()
 	s.stopExpiry()
 	if !moved {
@@ -38,20 +35,14 @@ func (s *Session) markEnded() (cleanUp func()) {
 	s.removeFromAbsent()
 	subs := slices.Collect(s.subs.All())
 	var left []core.Entry
-	if s.queue.Paged() != nil {
-		s.b.pager.watch(s)
-	}
-	if s.paging.sweepSet().Abort(ErrSessionBusy) {
-		s.notifyIfQuiescent()
-	}
+	s.queue.sweepSet().Abort(ErrSessionBusy)
 	if !moved {
 		left = s.reserveRemaining()
 	}
-	held := s.servedEpoch
 	evicted := s.b.watchEviction()
 	stored := s.durable
 	// the successor redelivers the messages
-	moved = moved || (stored && (evicted() || s.IsOutdated()))
+	moved = moved || (stored && (evicted() || s.place.IsOutdated()))
 	if !moved {
 		s.sweepEnded()
 	}
@@ -71,7 +62,7 @@ func (s *Session) markEnded() (cleanUp func()) {
 			s.b.removeSubscription(sub)
 		}
 		if quiescent {
-			s.clear(held, stored, moved)
+			s.clear(stored, moved)
 			return
 		}
 		s.redeliverRemaining(left, evicted, func() {
@@ -79,19 +70,19 @@ func (s *Session) markEnded() (cleanUp func()) {
 			// successor redelivers its messages. The successor may be this node, when it has joined
 			// again.
 			moved = evicted() || s.b.cluster != nil && s.b.cluster.Context().Err() != nil
-			s.mu.Lock()
+			s.lock()
 			moved = moved || s.b.life.Err() != nil &&
-				(s.paging.sweepSet().IsBusy() || s.queue.Reserved() > 0)
+				(s.queue.sweepSet().IsBusy() || s.queue.Reserved() > 0)
 			forget()
-			s.mu.Unlock()
-			s.clear(held, stored, moved)
+			s.unlock()
+			s.clear(stored, moved)
 		})
 	}
 }
 
-// clear is the last step of the end of a session. held is Session.servedEpoch. stored reports
-// whether the journal had the session, and moved whether another node has it.
-func (s *Session) clear(held uint64, stored, moved bool) {
+// clear is the last step of the end of a session. stored reports whether the journal had the
+// session, and moved whether another node has it.
+func (s *Session) clear(stored, moved bool) {
 	if stored {
 		s.b.journal.AwaitForgotten(s.b.life)
 	}
@@ -103,10 +94,10 @@ func (s *Session) clear(held uint64, stored, moved bool) {
 	if moved {
 		return
 	}
-	if s.b.cluster != nil {
-		s.proposeEnd(held)
+	if s.place != nil {
+		s.place.proposeEnd()
 	}
-	if isReserved(s.clientID) {
+	if naming.IsReserved(s.clientID) {
 		return
 	}
 	for _, observe := range s.b.hooks.SessionEnded {
@@ -122,15 +113,18 @@ func (s *Session) clear(held uint64, stored, moved bool) {
 // messages from the client. If a recipient's node failed after that, before it has accepted such a
 // message, the successor would give it to the recipient a second time.
 func (s *Session) isQuiescent() bool {
-	return s.queue.Open() == 0 && s.queue.Reserved() == 0 && !s.paging.sweepSet().IsBusy() &&
-		(s.replays == nil || s.phase == phase.Ended)
+	return s.queue.Open() == 0 && s.queue.Reserved() == 0 && !s.queue.sweepSet().IsBusy() &&
+		(s.replays == nil || s.phase == PhaseEnded)
 }
 
-// notifyIfQuiescent wakes the callers of AwaitQuiescent if the session is quiescent. The caller
-// holds s.mu.
+// isAwaited reports whether AwaitQuiescent has had to wait since the session was last quiescent.
+// The caller holds s.mu.
+func (s *Session) isAwaited() bool { return s.extras != nil && s.extras.quiescent != nil }
+
+// notifyIfQuiescent wakes the callers of AwaitQuiescent if the session is quiescent.
 func (s *Session) notifyIfQuiescent() {
-	if s.readExtras().quiescent != nil && s.isQuiescent() {
-		close(s.readExtras().quiescent)
+	if s.isAwaited() && s.isQuiescent() {
+		close(s.extras.quiescent)
 		s.extras.quiescent = nil
 		s.releaseExtras()
 	}
@@ -141,16 +135,16 @@ func (s *Session) notifyIfQuiescent() {
 // that are being redelivered would stay in the replicated state, and the successor of the next
 // owner node would find them there, although other members have them.
 func (s *Session) AwaitQuiescent(ctx context.Context) error {
-	s.mu.Lock()
+	s.lock()
 	if s.isQuiescent() {
-		s.mu.Unlock()
+		s.unlock()
 		return nil
 	}
-	if s.readExtras().quiescent == nil {
+	if !s.isAwaited() {
 		s.ensureExtras().quiescent = make(chan struct{})
 	}
-	quiescent := s.readExtras().quiescent
-	s.mu.Unlock()
+	quiescent := s.extras.quiescent
+	s.unlock()
 	select {
 	case <-quiescent:
 		return nil
@@ -161,8 +155,8 @@ func (s *Session) AwaitQuiescent(ctx context.Context) error {
 
 // HasEnded reports whether the session has ended on this node.
 func (s *Session) HasEnded() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.lock()
+	defer s.unlock()
 	return s.cleared != nil
 }
 
@@ -176,60 +170,4 @@ func (s *Session) AwaitCleared(ctx context.Context) error {
 	case <-ctx.Done():
 		return errStillEnding
 	}
-}
-
-// proposeEnd tells the cluster that a session has ended; see SessionEnded.
-func (s *Session) proposeEnd(held uint64) {
-	cl := s.b.cluster
-	cl.WithinTerm(func() {
-		if !s.IsOutdated() {
-			cl.SessionEnded(s.clientID, held)
-		}
-	})
-}
-
-// SessionEnded tells the cluster that a session has ended. held is the epoch of the last claim
-// for which this node served it, 0 if there was none. A node that has claimed the client since
-// keeps its claim.
-func (cl *Cluster) SessionEnded(id string, held uint64) {
-	sessionEnd{cl, id, held, cl.Term(), cl.State().Placement(id)}.propose()
-}
-
-// sessionEnd has the command that ends a session, and what was true when the session ended.
-type sessionEnd struct {
-	cl        *Cluster
-	clientID  string
-	held      uint64
-	term      uint64
-	placement *fsm.Placement // may be nil
-}
-
-// propose proposes the command. If the Replicator refuses it, the replicated log still has the
-// session. So propose tries again, for as long as the command cannot end a later session.
-func (e sessionEnd) propose() {
-	cl := e.cl
-	cl.Replicator().ProposeAsync(fsm.ReleaseCommand(e.clientID, e.held), func(_ any, err error) {
-		if err == nil || errors.Is(err, errs.ErrResultUnknown) || cl.IsLeaving() {
-			return
-		}
-		cl.Spawn(func() {
-			if !cl.Sleep(StoreRetryInterval) {
-				return
-			}
-			cl.WithinTerm(func() {
-				if e.isDue() {
-					e.propose()
-				}
-			})
-		})
-	})
-}
-
-// isDue reports whether the command would have an effect, and the ClientID was neither claimed nor
-// failed over since the session ended. It is called inside WithinTerm.
-func (e sessionEnd) isDue() bool {
-	placed := e.cl.State().Placement(e.clientID)
-	return e.term == e.cl.Term() && e.placement != nil &&
-		placed.IsReleasedBy(e.cl.Name(), e.held) && placed.Epoch == e.placement.Epoch &&
-		placed.FailoverIndex == e.placement.FailoverIndex && placed.Node == e.placement.Node
 }

@@ -6,14 +6,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	core "github.com/shoalmq/shoal/internal/state/session"
 )
 
 // allPhases are all phases, in their order.
-func allPhases() (all []phase.Phase) {
-	for p := phase.Owned; p <= phase.Ended; p++ {
+func allPhases() (all []Phase) {
+	for p := PhaseOwned; p <= PhaseEnded; p++ {
 		all = append(all, p)
 	}
 	return all
@@ -22,24 +21,24 @@ func allPhases() (all []phase.Phase) {
 // A session may change only from certain phases to certain others. A session that has ended, or has
 // moved to another node, stays in that phase.
 func TestPhasesFollow(t *testing.T) {
-	follow := map[phase.Phase][]phase.Phase{
-		phase.Owned: {
-			phase.Owned, phase.Fetching, phase.Restoring, phase.Transferring, phase.Moved,
-			phase.Evicted, phase.Ended,
+	follow := map[Phase][]Phase{
+		PhaseOwned: {
+			PhaseOwned, PhaseFetching, PhaseRestoring, PhaseTransferring, PhaseMoved,
+			PhaseEvicted, PhaseEnded,
 		},
-		phase.Fetching:     {phase.Committing, phase.Moved, phase.Evicted, phase.Ended},
-		phase.Committing:   {phase.Owned, phase.Moved, phase.Evicted, phase.Ended},
-		phase.Restoring:    {phase.Owned, phase.Moved, phase.Evicted, phase.Ended},
-		phase.Transferring: {phase.Owned, phase.Transferring, phase.Moved, phase.Evicted, phase.Ended},
-		phase.Moved:        {},
-		phase.Evicted:      {},
-		phase.Ended:        {},
+		PhaseFetching:     {PhaseCommitting, PhaseMoved, PhaseEvicted, PhaseEnded},
+		PhaseCommitting:   {PhaseOwned, PhaseMoved, PhaseEvicted, PhaseEnded},
+		PhaseRestoring:    {PhaseOwned, PhaseMoved, PhaseEvicted, PhaseEnded},
+		PhaseTransferring: {PhaseOwned, PhaseTransferring, PhaseMoved, PhaseEvicted, PhaseEnded},
+		PhaseMoved:        {},
+		PhaseEvicted:      {},
+		PhaseEnded:        {},
 	}
 	b := New(Config{})
 	for _, from := range allPhases() {
 		for _, to := range allPhases() {
 			s := b.newSession("client")
-			s.phase = from
+			s.place, s.phase = &Place{s: s}, from
 			require.Equal(t, s.enter(to), slices.Contains(follow[from], to), "%v to %v", from, to)
 		}
 	}
@@ -51,13 +50,13 @@ func TestDataEndsWithItsPhase(t *testing.T) {
 	for _, from := range allPhases() {
 		for _, to := range allPhases() {
 			s := b.newSession("client")
-			s.phase = from
-			s.ensureExtras().PhaseData = PhaseData{
+			s.place, s.phase = &Place{s: s}, from
+			s.place.ensureTransit().PhaseData = PhaseData{
 				Collected: make([]Collected, 1), Early: make([]Collected, 1), Rewrite: true,
 				History: new(dedup.History),
 			}
 			if s.enter(to) {
-				data := s.readExtras().PhaseData
+				data := s.place.transit().PhaseData
 				require.Equal(t, PhaseData{Since: data.Since}, data, "%v to %v", from, to)
 			}
 		}

@@ -7,24 +7,20 @@ import (
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/broker/limits"
-	"github.com/shoalmq/shoal/internal/broker/phase"
-	"github.com/shoalmq/shoal/internal/broker/quota"
-	"github.com/shoalmq/shoal/internal/broker/rights"
-	"github.com/shoalmq/shoal/internal/broker/view"
-	"github.com/shoalmq/shoal/internal/state/fsm"
+	"github.com/shoalmq/shoal/internal/broker/monitor"
 	core "github.com/shoalmq/shoal/internal/state/session"
 )
 
-// The record of a sleeping session never leaves the process, so its encoding is no format. A new
+// The record of a hibernating session never leaves the process, so its encoding is no format. A new
 // field of Session must be in the record, or keep the session live; see Session.isIdle.
 
-// recordHead is the beginning of a record. It has what a pass over all sessions needs.
+// recordHead is the start of a record. It has what a pass over all sessions needs.
 type recordHead struct {
 	size   core.Size // of the queue
 	limit  limits.Queue
 	listed int    // the part of size.Bytes that is Listed
 	subs   int    // the number of subscriptions
-	tenant string // of the session's quota.Account
+	tenant string // of the session's limits.Account
 	position
 	arrivedAt int64 // see firstArrival
 	hasLogin  bool  // see Session.hasLogin
@@ -46,12 +42,12 @@ func readHead(record string) (h recordHead) {
 	return h
 }
 
-// references has what a sleeping session keeps beside its record, because it cannot be encoded.
+// references has what a hibernating session keeps beside its record, because it cannot be encoded.
 // Without an Authorizer, few sessions have any.
 type references struct {
 	principal    *access.Principal // see lastPrincipal
-	restrictions *rights.Restrictions
-	history      *view.LiveHistory
+	restrictions *access.Restrictions
+	history      *monitor.LiveHistory
 	extras       *sessionExtras
 	remote       net.Addr   // unless it is a TCP address
 	conn         *core.Conn // see core.Idle
@@ -65,11 +61,10 @@ func (s *Session) forgetPrincipal() {
 	}
 }
 
-// takeReferences moves the references out of a session that falls asleep.
+// takeReferences moves the references out of a session that starts to
+// hibernate.
 func (s *Session) takeReferences(queue *core.Idle) references {
-	if s.extras != nil {
-		s.extras.offered = nil // the move can no longer commit; see isIdle
-	}
+	s.place.forgetOffer() // see isIdle
 	s.releaseExtras()
 	refs := references{
 		principal: s.lastPrincipal(), restrictions: s.restrictions, history: s.history.Load(),
@@ -109,12 +104,12 @@ func (refs *references) describe(s *Session) {
 }
 
 // ensureHistory returns nil if refs is nil.
-func (refs *references) ensureHistory() *view.LiveHistory {
+func (refs *references) ensureHistory() *monitor.LiveHistory {
 	if refs == nil {
 		return nil
 	}
 	if refs.history == nil {
-		refs.history = new(view.LiveHistory)
+		refs.history = new(monitor.LiveHistory)
 	}
 	return refs.history
 }
@@ -142,10 +137,10 @@ func (r *Sessions) putRecord(s *Session, queue *core.Idle) {
 	}
 }
 
-// readRecord returns the session of a record, in phase.Asleep and without its references, and
+// readRecord returns the session of a record, in PhaseAsleep and without its references, and
 // recordHead.tenant.
 func (b *Broker) readRecord(id, record string) (_ *Session, tenant string) {
-	s := new(Session)
+	s := b.blankSession()
 	return s, b.readInto(s, id, record, false).tenant
 }
 
@@ -154,7 +149,7 @@ func (b *Broker) readRecord(id, record string) (_ *Session, tenant string) {
 func (b *Broker) readInto(s *Session, id, record string, isBrief bool) (head recordHead) {
 	c := codec.Coder{Reader: codec.NewStringReader(record)}
 	head.code(&c)
-	*s = Session{b: b, clientID: strings.Clone(id), phase: phase.Asleep}
+	*s = Session{b: b, place: s.place, clientID: strings.Clone(id), phase: PhaseAsleep}
 	s.inAbsent.Store(true)
 	s.lastBroadcast = head.lastBroadcast
 	s.rightsStamp = head.rightsStamp
@@ -171,52 +166,31 @@ func (b *Broker) readInto(s *Session, id, record string, isBrief bool) (head rec
 		sub.s = s
 		s.subs.Put(sub)
 		if c.Reader.Bool() {
-			s.restrictions = s.restrictions.With(sub.filter, rights.Suspension)
+			s.restrictions = s.restrictions.With(sub.filter, access.Suspension)
 		}
 	}
 	s.several.Store(s.subs.Len() > 1)
-	s.charge = quota.AsleepCharge(s.subs.Len(), head.size.Bytes, head.listed)
+	s.charge = limits.AsleepCharge(s.subs.Len(), head.size.Bytes, head.listed)
 	return head
 }
 
 // code writes or reads the fields of a session, except for its subscriptions.
 func (s *Session) code(c *codec.Coder, queue *core.Idle) {
-	term := s.term.Load()
-	codec.Numbers(c, &term, &s.number, &s.lastTransferred)
-	s.term.Store(term)
-	codec.Numbers(c, &s.epoch, &s.servedEpoch, &s.fence.Epoch, &s.fence.Step)
-	s.failovers.Code(c)
+	codec.Numbers(c, &s.number)
+	s.place.code(c)
 	codec.Numbers(c, &s.created, &s.expiresAt, &s.disconnectedAt)
 	codec.Numbers(c, &s.expiry)
 	codec.Numbers(c, &s.began)
 	c.Flags(&s.durable, &s.resumed)
 	queue.Code(c)
-	if codec.Pointer(c, &s.sums) {
-		s.sums.Code(c)
-	}
+	s.queue.code(c)
 	creator := s.creator.get()
 	c.Flags(&creator.Known, &creator.Guest)
 	c.Strings(&creator.Name, &creator.Tenant)
 	codec.Numbers(c, &creator.Queue.Messages, &creator.Queue.Bytes)
 	s.creator.set(creator)
-	if codec.Pointer(c, &s.unread) {
-		c.Flags(&s.unread.nothingRerouted)
-	}
-	if codec.Pointer(c, &s.paging) {
-		s.paging.code(c)
-	}
 	if codec.Pointer(c, &s.lastConn) {
 		s.lastConn.code(c)
-	}
-}
-
-func (p *paging) code(c *codec.Coder) {
-	codec.Numbers(c, &p.inDoubt, &p.groupInDoubt, &p.restored)
-	codec.Numbers(c, &p.counted, &p.countedListed)
-	codec.Numbers(c, &p.watched)
-	if b := &p.backlog; c.Has(*b != fsm.Backlog{}) {
-		codec.Numbers(c, &b.LastPaged, &b.InDoubt, &b.GroupInDoubt, &b.Newer, &b.Older)
-		codec.Numbers(c, &b.Since)
 	}
 }
 

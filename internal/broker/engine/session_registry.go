@@ -13,22 +13,23 @@ import (
 	"github.com/shoalmq/shoal/internal/base/chunks"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/broker/view"
+	"github.com/shoalmq/shoal/internal/broker/monitor"
+	"github.com/shoalmq/shoal/internal/state/naming"
 )
 
-// Sessions is the registry of all sessions of this node. Each of them is live, or sleeps as a
+// Sessions is the registry of all sessions of this node. Each of them is live, or hibernates as a
 // record; see session_sleep.go. Any goroutine may call it.
 type Sessions struct {
 	b       *Broker
 	numbers atomic.Uint64
 	// histories has what remains of the sessions that have ended or moved.
-	histories view.Histories
+	histories monitor.Histories
 	// timers has the ClientIDs for runTimers, by the time since began.
 	timers     chunks.Schedule
 	began      time.Time
 	timerAdded chan struct{}
 	// toSleep is for letSessionsSleep. It has ClientIDs, so that it keeps no Session in memory that
-	// has fallen asleep meanwhile.
+	// has started to hibernate meanwhile.
 	toSleep *syncx.Batcher[string]
 	toCheck *syncx.Batcher[*Session] // for runAuthorizationChecks
 
@@ -75,12 +76,12 @@ func (r *Sessions) liveSession(id string) *Session {
 	return r.live[id]
 }
 
-// IsAwake reports whether a client has a session that does not sleep.
+// IsAwake reports whether a client has a session that is not hibernating.
 func (r *Sessions) IsAwake(id string) bool { return r.liveSession(id) != nil }
 
-// Wake returns the session of a client for a change, or nil. The session can fall asleep again at
-// any time, unless the ClientID is claimed. Its broadcasts stay in the list. The caller holds no
-// lock of a session.
+// Wake returns the session of a client for a change, or nil. The session can hibernate again at any
+// time, unless the ClientID is claimed. Its broadcasts stay in the list. The caller holds no lock
+// of a session.
 func (r *Sessions) Wake(id string) *Session {
 	for {
 		s, record := r.find(id)
@@ -93,8 +94,8 @@ func (r *Sessions) Wake(id string) *Session {
 	}
 }
 
-// Peek returns the session of a client for reading, or nil. If the session sleeps, Peek returns a
-// copy, which does not change.
+// Peek returns the session of a client for reading, or nil. If the session hibernates, Peek returns
+// a copy, which does not change.
 func (r *Sessions) Peek(id string) *Session {
 	s, record := r.find(id)
 	if record == "" {
@@ -132,7 +133,8 @@ func (r *Sessions) From(first string, fn func(*Session) bool) {
 	}
 }
 
-// sleeping returns the ClientIDs of the sessions that sleep, with the beginnings of their records.
+// sleeping returns the ClientIDs of the sessions that hibernate, with the beginnings of their
+// records.
 func (r *Sessions) sleeping() iter.Seq2[string, recordHead] {
 	return func(yield func(string, recordHead) bool) {
 		for id, record := range r.records.From("") {
@@ -150,6 +152,11 @@ func (r *Sessions) allLive() []*Session {
 	return slices.AppendSeq(make([]*Session, 0, len(r.live)), maps.Values(r.live))
 }
 
+// liveClients is allLive without the system sessions.
+func (r *Sessions) liveClients() []*Session {
+	return slices.DeleteFunc(r.allLive(), func(s *Session) bool { return s.system != nil })
+}
+
 // DeferExpiry keeps the session of a client that is connecting.
 func (r *Sessions) DeferExpiry(id string) {
 	r.Wake(id).VisitLive((*Session).deferExpiry)
@@ -164,7 +171,7 @@ func (r *Sessions) put(s *Session) {
 
 // insert is put for a caller that holds r.mu.
 func (r *Sessions) insert(s *Session) {
-	if isReserved(s.clientID) && !r.Has(s.clientID) {
+	if naming.IsReserved(s.clientID) && !r.Has(s.clientID) {
 		r.own++
 	}
 	r.live[s.clientID] = s
@@ -200,14 +207,14 @@ func (r *Sessions) remove(s *Session) {
 	if r.live[s.clientID] == s {
 		delete(r.live, s.clientID)
 		r.records.Delete(s.clientID)
-		if isReserved(s.clientID) {
+		if naming.IsReserved(s.clientID) {
 			r.own--
 		}
 	}
 }
 
 // historyOf returns the history of a client's session, or nil if there is no session.
-func (r *Sessions) historyOf(id string) (h *view.LiveHistory) {
+func (r *Sessions) historyOf(id string) (h *monitor.LiveHistory) {
 	r.mu.RLock()
 	if s := r.live[id]; s != nil {
 		h = s.history.Load()
@@ -258,18 +265,19 @@ func (r *Sessions) Claim(ctx context.Context, id string) (release func(), err er
 // stopWills stops the timers of delayed wills when the broker shuts down.
 func (r *Sessions) stopWills() {
 	for _, s := range r.allLive() {
-		s.mu.Lock()
+		s.lock()
 		if s.will != nil {
-			s.will.Stop()
+			s.will.Cancel()
 		}
-		s.mu.Unlock()
+		s.unlock()
 	}
 }
 
-// Closer is a subscription of the program.
+// Closer is a subscription of the application.
 type Closer interface{ Close() error }
 
-// AddLocal registers a subscription of the program, so that Shutdown closes it.
+// AddLocal registers a subscription of the application, so that Shutdown closes
+// it.
 func (r *Sessions) AddLocal(l Closer) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -283,13 +291,10 @@ func (r *Sessions) RemoveLocal(l Closer) {
 	delete(r.local, l)
 }
 
-// closeLocal closes all subscriptions of the program.
+// closeLocal closes all subscriptions of the application.
 func (r *Sessions) closeLocal() {
 	r.mu.RLock()
-	var list []Closer
-	for l := range r.local {
-		list = append(list, l)
-	}
+	list := slices.Collect(maps.Keys(r.local))
 	r.mu.RUnlock()
 	for _, l := range list {
 		_ = l.Close() // cannot fail

@@ -5,26 +5,26 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/broker/phase"
 )
 
-// A session is live, or it sleeps. The session of an absent client falls asleep when its whole
-// queue is stored, and nothing is in progress for it. It is then only a record (session_record.go),
-// and Sessions.Wake makes a new Session of that. Waking needs no I/O, and cannot fail.
+// A session is live, or it hibernates ("sleeps" in identifiers). The session of an offline client
+// starts to hibernate when its whole queue is stored, and nothing is in progress for it. It is then
+// only a record (session_record.go), and Sessions.Wake makes a new Session of that. Waking needs no
+// I/O, and cannot fail.
 //
-// The Session that was left behind is in phase.Asleep. Like one that has ended, it can be read but
+// The Session that was left behind is in PhaseAsleep. Like one that has ended, it can be read but
 // does not change. So whoever must change a session claims its ClientID, or uses VisitLive.
 //
-// When a session first falls asleep, its subscriptions move from Broker.index to Sessions.absent,
+// When a session first hibernates, its subscriptions move from Broker.index to Sessions.absent,
 // which needs no pointers. They move back only for its client. So a message that wakes a session
 // changes neither index.
 
-// VisitLive calls fn with the lock of the session held. If s has fallen asleep, it wakes the
-// session, and calls fn with the new Session, unless that has ended meanwhile. s may be nil.
+// VisitLive calls fn with the lock of the session held. If s is hibernating, it wakes the session,
+// and calls fn with the new Session, unless that has ended meanwhile. s may be nil.
 func (s *Session) VisitLive(fn func(live *Session)) {
 	s = s.lockLive()
 	if s != nil {
-		defer s.mu.Unlock()
+		defer s.unlock()
 		fn(s)
 	}
 }
@@ -32,11 +32,11 @@ func (s *Session) VisitLive(fn func(live *Session)) {
 // lockLive returns the Session for VisitLive with its lock held, or nil.
 func (s *Session) lockLive() *Session {
 	for s != nil {
-		s.mu.Lock()
-		if s.phase != phase.Asleep {
+		s.lock()
+		if s.phase != PhaseAsleep {
 			break
 		}
-		s.mu.Unlock()
+		s.unlock()
 		s = s.b.sessions.Wake(s.clientID)
 	}
 	return s
@@ -45,8 +45,8 @@ func (s *Session) lockLive() *Session {
 // wakeRecord makes a record live. It returns nil if another goroutine has been faster.
 func (r *Sessions) wakeRecord(id, record string) *Session {
 	s, tenant := r.b.readRecord(id, record)
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.lock()
+	defer s.unlock()
 	r.mu.Lock()
 	if now, _ := r.records.Get(id); now != record || r.live[id] != nil {
 		r.mu.Unlock()
@@ -58,32 +58,38 @@ func (r *Sessions) wakeRecord(id, record string) *Session {
 	r.mu.Unlock()
 
 	s.charge.Wake(&r.b.totals.Accounts, tenant)
-	s.phase = phase.Owned
-	if s.unread != nil {
-		s.beginReading()
+	s.phase = PhaseOwned
+	if s.place.Unread() != nil {
+		s.place.beginReading()
 	}
-	if s.IsOutdated() {
-		s.disown(phase.Evicted)
+	if s.place.IsOutdated() {
+		s.disown(PhaseEvicted)
 	}
-	s.sleepLater()
+	s.mark(dueHibernate)
 	return s
 }
 
-// sleepLater has sleep called soon, and again until the session sleeps or its client is back. The
-// caller holds s.mu.
+// sleepLater has sleep called soon, and again until the session hibernates or its client is back.
+// It is the step dueHibernate.
 func (s *Session) sleepLater() {
-	if !s.sleepDue && s.expiry > 0 && s.own == nil && !s.b.sleepsNever() {
+	if !s.sleepDue && s.mayHibernate() {
 		s.sleepDue = true
 		s.b.sessions.toSleep.Add(s.clientID)
 	}
 }
 
-// sleep lets the session fall asleep. It returns false if that should be tried again later.
+// mayHibernate reports whether the session is that of an offline client, and outlives its
+// connections. The caller holds s.mu.
+func (s *Session) mayHibernate() bool {
+	return s.conn == nil && s.expiry > 0 && s.system == nil && s.b.cfg.Sleep != SleepNever
+}
+
+// sleep lets the session hibernate. It returns false if that should be tried again later.
 func (s *Session) sleep() (done bool) {
 	r := &s.b.sessions
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.conn != nil || !s.phase.Lives() || s.own != nil {
+	s.lock()
+	defer s.unlock()
+	if !s.mayHibernate() || !s.phase.Lives() {
 		s.sleepDue = false
 		return true
 	}
@@ -113,17 +119,16 @@ func (s *Session) sleep() (done bool) {
 	if moves {
 		s.countFilters(-1)
 	}
-	return s.enter(phase.Asleep)
+	return s.enter(PhaseAsleep)
 }
 
-// isIdle reports whether a record can describe the session, apart from its queue. No goroutine has
-// work in progress for it then. The caller holds s.mu.
+// isIdle reports whether a record can describe the session, apart from its entries. No goroutine
+// has work in progress for it then. The caller holds s.mu.
 func (s *Session) isIdle() bool {
-	return s.phase == phase.Owned && s.expiry > 0 && s.shares == 0 && s.oldConn == nil &&
-		s.readExtras().move == nil && s.replays == nil && s.changes == nil &&
-		!s.storing && !s.checkDue &&
-		s.paging.isIdle() && (s.will == nil || s.will.isOver.Load()) && !s.isProtected() &&
-		!s.isAboutToMove() && !s.IsOutdated() && !s.expectsRetained() && !s.b.sleepsNever()
+	return s.phase == PhaseOwned && s.shares == 0 && s.readExtras().oldConn == nil &&
+		s.replays == nil && s.changes == nil && !s.storing && !s.checkDue && s.queue.isIdle() &&
+		s.place.isIdle() && (s.will == nil || s.will.isOver.Load()) && !s.isProtected() &&
+		!s.isAboutToMove() && !s.expectsRetained()
 }
 
 // expectsRetained reports whether a message that the client has got as a retained one may still
@@ -137,27 +142,15 @@ func (s *Session) expectsRetained() bool {
 	return false
 }
 
-// isIdle is the part of Session.isIdle for paging. p may be nil.
-func (p *paging) isIdle() bool {
-	if p == nil {
-		return true
-	}
-	if st := p.sweeps; st != nil && (st.paused || !st.IsIdle()) {
-		return false
-	}
-	return !p.evicting && p.read == nil && !p.first && !p.unstored && p.copies == nil &&
-		p.wills == nil
-}
-
 // Activate moves the subscriptions of a session back to Broker.index, so that it gets each message
 // when that is routed. The caller has claimed the ClientID, and holds no lock. s may be nil.
 func (s *Session) Activate() {
 	if s == nil || !s.inAbsent.Load() {
 		return
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if !s.inAbsent.Load() || s.phase == phase.Asleep {
+	s.lock()
+	defer s.unlock()
+	if !s.inAbsent.Load() || s.phase == PhaseAsleep {
 		return
 	}
 	s.countFilters(1) // first, so that the routes stay
@@ -223,7 +216,7 @@ func (s *Session) countFilters(n int) {
 const sleepDelay = time.Second
 
 // letSessionsSleep follows the calls of sleepLater, until the broker stops. It asks the sessions
-// that cannot sleep less and less often.
+// that cannot hibernate less and less often.
 func (b *Broker) letSessionsSleep() {
 	delay := sleepDelay
 	if b.sleepsAtOnce() {
@@ -253,7 +246,7 @@ func (b *Broker) letSessionsSleep() {
 	}
 }
 
-// Sleep says when the sessions of absent clients fall asleep. Only tests choose the extremes.
+// Sleep says when the sessions of offline clients hibernate. Only tests choose the extremes.
 type Sleep byte
 
 // The values of Sleep.
@@ -264,4 +257,3 @@ const (
 )
 
 func (b *Broker) sleepsAtOnce() bool { return b.cfg.Sleep == SleepAtOnce }
-func (b *Broker) sleepsNever() bool  { return b.cfg.Sleep == SleepNever }

@@ -11,12 +11,11 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/broker/limits"
-	"github.com/shoalmq/shoal/internal/broker/phase"
+	"github.com/shoalmq/shoal/internal/broker/monitor"
 	"github.com/shoalmq/shoal/internal/broker/reroute"
-	"github.com/shoalmq/shoal/internal/broker/rights"
-	"github.com/shoalmq/shoal/internal/broker/view"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
@@ -31,26 +30,23 @@ func TestSessionWakesAsItFellAsleep(t *testing.T) {
 		b := New(Config{})
 		s := b.newSession("device")
 		s.expiry, s.expiresAt, s.resumed = 60, 1, true
-		s.fence, s.epoch, s.servedEpoch = kv.Fence{Epoch: 2, Step: 3}, 4, 5
-		s.disconnectedAt, s.lastTransferred = 7, 8
-		s.paging = &paging{
+		s.disconnectedAt = 7
+		s.queue.paging = &paging{
 			inDoubt: 9, groupInDoubt: 10, counted: 11, countedListed: 41, restored: 12, watched: 30,
 			backlog: fsm.Backlog{
 				LastPaged: 13, InDoubt: 14, GroupInDoubt: 15, Newer: 16, Older: 17, Since: -18,
 			},
 		}
 		s.lastConn = &endedConn{
-			view.ConnFacts{
+			monitor.ConnFacts{
 				User: "user", Listener: "listener", Mount: "mount", Remote: remote, Started: 19,
-				Counts:       view.Counts{MessagesReceived: 20, MessagesSent: 21, BytesReceived: 22, BytesSent: 23},
+				Counts:       monitor.Counts{MessagesReceived: 20, MessagesSent: 21, BytesReceived: 22, BytesSent: 23},
 				EndedBecause: "why", KeepAlive: 24, Version: packets.V5, CleanStart: true,
 			},
 			&access.Principal{Name: "p"}, new("q"),
 		}
-		s.failovers = reroute.HistoryOf(&fsm.Placement{FailoverIndex: 31, EarlierFailovers: []uint64{32, 33}})
 		s.rightsStamp = 34
-		s.began, s.ensureSums().HasWill = view.BeganMoved, true
-		s.term.Store(35)
+		s.began, s.queue.ensureSums().HasWill = monitor.BeganMoved, true
 		s.setCreator(fsm.Creator{Known: true, Name: "n", Tenant: "t", Queue: fsm.QueueLimits{Bytes: 2500}})
 		s.queue.ResumeIdle(&core.Idle{
 			Last: 40, Stored: 39, Held: true, HasNewQoS2: true, HasLoss: true,
@@ -65,7 +61,7 @@ func TestSessionWakesAsItFellAsleep(t *testing.T) {
 		for _, filter := range []string{"a/#", "b"} {
 			sub := newSubscription(filter, 1, []uint32{7})
 			sub.s = s
-			_, err := s.subscribe(sub, decision{Restriction: rights.Suspension})
+			_, err := s.subscribe(sub, decision{Restriction: access.Suspension})
 			require.NoError(t, err)
 		}
 		s.durable = true
@@ -77,15 +73,15 @@ func TestSessionWakesAsItFellAsleep(t *testing.T) {
 		woken := b.sessions.Wake("device")
 		require.NotSame(t, s, woken)
 		require.Equal(t, subs, woken.EncodedSubscriptions())
-		s.restrictions, s.extras, s.phase, s.sleepDue = restrictions, extras, phase.Owned, true
+		s.restrictions, s.extras, s.phase, s.sleepDue = restrictions, extras, PhaseOwned, true
 		wanted, _ := s.queue.Idle()
 		queue, _ := woken.queue.Idle()
 		require.Equal(t, wanted, queue)
 
 		// A new field belongs in the sample and in the record, or in this list and in isIdle.
 		keepLive := []string{
-			"online", "stalled", "own", "mu", "phase", "checkDue", "conn", "unread", "will",
-			"replays", "shares", "storing", "changes", "cleared", "oldConn", "hasTaken",
+			"online", "stalled", "system", "mu", "phase", "checkDue", "conn", "place", "will",
+			"replays", "shares", "storing", "changes", "cleared", "hasTaken", "due",
 		}
 		was, is := reflect.ValueOf(s).Elem(), reflect.ValueOf(woken).Elem()
 		for i := range was.NumField() {
@@ -95,11 +91,30 @@ func TestSessionWakesAsItFellAsleep(t *testing.T) {
 				require.True(t, reflect.DeepEqual(exposed(was.Field(i)), exposed(is.Field(i))), name)
 			}
 		}
-		formattest.Full(t, s.paging, "paging.evicting", "paging.read", "paging.wake", "paging.first",
-			"paging.sweeps", "paging.unstored", "paging.copies", "paging.wills")
+		require.Equal(t, s.queue.paging, woken.queue.paging)
+		formattest.Full(t, s.queue.paging, "paging.evicting", "paging.read", "paging.wake", "paging.first",
+			"paging.sweeps", "paging.unstored", "paging.wills")
 		s.lastConn.principal = nil
 		formattest.Full(t, s.lastConn, "endedConn.principal")
 	}
+}
+
+func TestPlaceIsWholeInTheRecord(t *testing.T) {
+	s := new(Session)
+	place := &Place{
+		s: s, fence: kv.Fence{Epoch: 2, Step: 3}, epoch: 4, servedEpoch: 5, lastTransferred: 6,
+		failovers: reroute.HistoryOf(&fsm.Placement{FailoverIndex: 7, EarlierFailovers: []uint64{8, 9}}),
+		unread:    &UnreadSession{nothingRerouted: true},
+	}
+	place.SetTerm(10)
+	for field, value := range reflect.ValueOf(place).Elem().Fields() {
+		require.False(t, value.IsZero(), field.Name)
+	}
+	var c codec.Coder
+	place.code(&c)
+	read := &Place{s: s}
+	read.code(&codec.Coder{Reader: codec.NewReader(c.Buf)})
+	require.Equal(t, place, read)
 }
 
 // exposed returns the value of a field that is not exported.
@@ -126,12 +141,12 @@ func TestListsAndMetricsWakeNobody(t *testing.T) {
 		require.Equal(t, awake, s.Snapshot(false).ClientDetail)
 		summary, _, _ := s.Summary()
 		require.Equal(t, awake.Client, summary)
-		var listed []view.Client
-		b.sessions.Summaries("", func(c *view.Client, _ netip.Addr, ok bool) bool {
+		var listed []monitor.Client
+		b.sessions.Summaries("", func(c *monitor.Client, _ netip.Addr, ok bool) bool {
 			listed = append(listed, *c)
 			return ok
 		})
-		require.Equal(t, []view.Client{summary}, listed)
+		require.Equal(t, []monitor.Client{summary}, listed)
 		require.Len(t, s.Subscriptions(func(_, _ string) bool { return true }), 1)
 		copied, _ := s.copy()
 		require.Len(t, copied.Subscriptions, 1)

@@ -5,14 +5,14 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/membership"
-	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/broker/retain"
+	"github.com/shoalmq/shoal/internal/state/naming"
 )
 
 // startExpiry ends the session after d, unless the client connects before. The caller holds s.mu.
 func (s *Session) startExpiry(d time.Duration) {
 	s.stopExpiry()
-	s.sleepLater()
+	s.mark(dueHibernate)
 	if s.expiry != NeverExpires {
 		s.expiresAt = s.b.sessions.timeAfter(d)
 		s.b.sessions.addTimer(s.expiresAt, s.clientID)
@@ -29,7 +29,8 @@ func (s *Session) stopExpiry() {
 // timeAfter returns a time for addTimer. It is never 0.
 func (r *Sessions) timeAfter(d time.Duration) int64 { return max(1, int64(time.Since(r.began)+d)) }
 
-// addTimer has onTimer called for a client's session, whether that sleeps then or not.
+// addTimer has onTimer called for a client's session, whether that is hibernating then or
+// not.
 func (r *Sessions) addTimer(at int64, id string) {
 	r.timers.Add(at, id)
 	syncx.Notify(r.timerAdded)
@@ -77,7 +78,7 @@ func (s *Session) onTimer(at int64) {
 		_ = b.FlushSession(b.life, s.clientID)
 		_ = b.cluster.routes.AwaitAllPropagated(b.life)
 	}
-	_ = s.AwaitRead(b.life)
+	_ = s.place.AwaitRead(b.life)
 }
 
 // expire ends the session if it was to expire at a time, and reports whether it has.
@@ -86,34 +87,34 @@ func (s *Session) expire(at int64) bool {
 	if s == nil {
 		return false
 	}
-	if left := s.forgetSeen(s.b.Nano()); left > 0 {
+	if left := s.place.forgetSeen(s.b.Nano()); left > 0 {
 		s.b.sessions.addTimer(s.b.sessions.timeAfter(left), s.clientID)
 	}
 	// A session that is being restored gets its timer afterwards.
-	if s.expiresAt != at || s.conn != nil || s.cleared != nil || s.phase == phase.Restoring ||
+	if s.expiresAt != at || s.conn != nil || s.cleared != nil || s.phase == PhaseRestoring ||
 		s.b.life.Err() != nil {
-		s.mu.Unlock()
+		s.unlock()
 		return false
 	}
 	// the clock was not yet known to be right when the timer was set
 	if left := s.remainingExpiry(); left > 0 {
 		s.startExpiry(left)
-		s.mu.Unlock()
+		s.unlock()
 		return false
 	}
-	if s.phase == phase.Transferring {
+	if s.phase == PhaseTransferring {
 		// If the move to the other node fails, the next CONNECT still finds the session here.
 		if !s.isMoving() {
-			s.enter(phase.Owned)
+			s.enter(PhaseOwned)
 		}
 		s.startExpiry(membership.MoveTimeout)
-		s.mu.Unlock()
+		s.unlock()
 		return false
 	}
 	w := s.will
 	cleanUp := s.markEnded()
-	s.mu.Unlock()
-	if !isReserved(s.clientID) {
+	s.unlock()
+	if !naming.IsReserved(s.clientID) {
 		s.b.counters.Expired.Add(1)
 	}
 	if w != nil {

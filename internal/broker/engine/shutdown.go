@@ -42,7 +42,7 @@ func (b *Broker) stopSoon(ctx context.Context) {
 // FlushJournal waits until the other nodes have the changes of this node's sessions. Without a
 // leader this is not possible.
 func (b *Broker) FlushJournal(ctx context.Context) {
-	if !b.serving() {
+	if !b.Serving() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, membership.LeaveTimeout)

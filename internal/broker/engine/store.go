@@ -46,15 +46,15 @@ type Store interface {
 	AwaitDespiteFailure(a *ack.Pending, d ack.Durability)
 	// Enqueue finishes one count of a, always on another goroutine, when Await would end.
 	Enqueue(a *ack.Pending, d ack.Durability)
-	// Throttle returns when there is room for more changes, or when ctx ends.
+	// Throttle returns when there is space for more changes, or when ctx ends.
 	Throttle(ctx context.Context)
-	// Reserve is Throttle for messages that do not come from a connection. It reserves room until
+	// Reserve is Throttle for messages that do not come from a connection. It reserves space until
 	// Unreserve. Its error is that of ctx.
 	Reserve(ctx context.Context, bytes int) error
 	Unreserve(bytes int)
 
 	// AwaitTaker makes a message that is redelivered within a shared group wait until the member
-	// that has taken it is stored, also while the store fails.
+	// that has taken it is stored, even while the store fails.
 	AwaitTaker(r *Routed)
 	// KVWriter returns the writer that writes to a Storage, or nil if there is no Storage.
 	KVWriter() *kv.Writer
@@ -70,8 +70,8 @@ type ShardedStore interface {
 // journal is the broker's Store. Code that handles sessions does not know which one it is.
 //
 // Its users limit how much accumulates in it. Connections are not read while more than
-// MaxPendingBytes bytes wait (Throttle), and the program reserves room for the messages that it
-// publishes (Reserve).
+// MaxPendingBytes bytes wait (Throttle), and the application reserves space for the messages that
+// it publishes (Reserve).
 type journal struct{ Store }
 
 // IsSharded reports whether the sessions are in a store with shards.
@@ -110,8 +110,11 @@ func (j *journal) later(fn func(packets.ReasonCode), d ack.Durability) {
 	j.Enqueue(ack.NewPending(fn), d)
 }
 
-// flush returns when everything recorded so far has the durability d.
+// flush returns when everything recorded so far has the durability d. j may be nil.
 func (j *journal) flush(ctx context.Context, d ack.Durability) error {
+	if j == nil {
+		return nil
+	}
 	return ack.Await(ctx, func(a *ack.Pending) { j.Await(a, d) })
 }
 
@@ -136,8 +139,8 @@ type sessionSteps interface {
 	// FirstShare precedes the first write of a session that is stored only because it has joined
 	// a shared group. The caller holds s.mu.
 	FirstShare(s *Session)
-	// HasSequences reports whether the messages of a connection form publish sequences; see package
-	// sequence.
+	// HasSequences reports whether the messages of a connection form publish sequences; see
+	// session/sequence.go.
 	HasSequences() bool
 	// RefusesEntry reports whether s refuses the routed message because the store fails, or has
 	// failed for an earlier message. The caller holds s.mu.

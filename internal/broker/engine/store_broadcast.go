@@ -12,7 +12,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/state/broadcast"
+	"github.com/shoalmq/shoal/internal/state/fanout"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/record"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -20,18 +20,15 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// storesBroadcasts reports whether the list is stored. Redis does not have it, because a cluster
+// StoresBroadcasts reports whether the list is stored. Redis does not have it, because a cluster
 // that starts on Redis knows nothing of the earlier nodes, and a commit to shards is not atomic.
-func (b *Broker) storesBroadcasts() bool {
+func (b *Broker) StoresBroadcasts() bool {
 	_, mayBeShared := b.cfg.Storage.(kv.FencedStorage)
 	return !mayBeShared
 }
 
-// MarksListed reports whether an entry may have core.Entry.Listed.
-func (b *Broker) MarksListed() bool { return b.storesBroadcasts() }
-
 // broadcastOp returns the Op that deletes a broadcast of a single broker.
-func broadcastOp(bc *broadcast.Broadcast) kv.Op {
+func broadcastOp(bc *fanout.Broadcast) kv.Op {
 	return kv.Op{Space: kv.SpaceBroadcasts, Key: binary.BigEndian.AppendUint64(nil, bc.Number)}
 }
 
@@ -49,21 +46,21 @@ func (b *Broker) storeLocally(o *openBroadcast) {
 }
 
 // readBroadcasts returns the list in the store of a single broker.
-func readBroadcasts(ctx context.Context, store kv.Storage) (*broadcast.List, error) {
-	list := new(broadcast.List)
+func readBroadcasts(ctx context.Context, store kv.Storage) (*fanout.Log, error) {
+	list := new(fanout.Log)
 	return list, store.Scan(ctx, kv.SpaceBroadcasts, nil, func(_, value []byte) error {
 		r, err := record.Open(value)
 		if err != nil {
 			return err
 		}
-		list.Add(broadcast.Read(r))
+		list.Add(fanout.Read(r))
 		return r.Err()
 	})
 }
 
 // inherit adds stored broadcasts to the list. The caller holds broadcasts.mu, unless the broker is
 // starting.
-func (q *broadcasts) inherit(list []*broadcast.Broadcast) {
+func (q *broadcasts) inherit(list []*fanout.Broadcast) {
 	for _, bc := range list {
 		q.list.Add(bc)
 		q.markStored(bc.Msg)
@@ -82,7 +79,7 @@ func (cl *Cluster) InheritBroadcasts(index uint64) {
 	q.index = index
 	q.indexedAt = time.Now()
 	syncx.StoreMax(&q.last, last)
-	q.inherit(slices.DeleteFunc(list, func(bc *broadcast.Broadcast) bool {
+	q.inherit(slices.DeleteFunc(list, func(bc *fanout.Broadcast) bool {
 		return bc.FailedAt == 0 || !cl.IsUp()
 	}))
 	syncx.Notify(q.changed)
@@ -104,7 +101,7 @@ func (b *Broker) IsListed(m *core.Message) bool {
 	q := &b.broadcasts
 	q.mu.RLock()
 	defer q.mu.RUnlock()
-	hasMessage := func(bc *broadcast.Broadcast) bool { return bc.Msg == m }
+	hasMessage := func(bc *fanout.Broadcast) bool { return bc.Msg == m }
 	return q.budget.IsStored(m) && slices.ContainsFunc(q.list.Copies(m.ID), hasMessage)
 }
 
@@ -178,7 +175,7 @@ func (b *Broker) flushSessions() error {
 func (b *Broker) storePositions() {
 	q := &b.broadcasts
 	count := q.unpositioned.Load()
-	if count == q.positioned.Load() || !b.storesBroadcasts() {
+	if count == q.positioned.Load() || !b.StoresBroadcasts() {
 		return
 	}
 	b.wakeInPortions(func(yield func(string) bool) {
@@ -194,11 +191,11 @@ func (b *Broker) storePositions() {
 
 // removeBroadcasts removes the stored messages for all of whose copies isOver returns true, and
 // returns one copy of each. index is broadcasts.index from before the caller has decided that.
-func (b *Broker) removeBroadcasts(index uint64, isOver func(*broadcast.Broadcast) bool,
-) (removed []*broadcast.Broadcast) {
+func (b *Broker) removeBroadcasts(index uint64, isOver func(*fanout.Broadcast) bool,
+) (removed []*fanout.Broadcast) {
 	q := &b.broadcasts
-	var all []*broadcast.Broadcast
-	stays := func(bc *broadcast.Broadcast) bool { return q.isOpen(bc) || !isOver(bc) }
+	var all []*fanout.Broadcast
+	stays := func(bc *fanout.Broadcast) bool { return q.isOpen(bc) || !isOver(bc) }
 	q.mu.Lock()
 	for _, bc := range q.list.All() {
 		copies := q.list.Copies(bc.Msg.ID)

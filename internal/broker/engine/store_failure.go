@@ -4,8 +4,10 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/store/kv"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -64,8 +66,8 @@ func (b *Broker) cannotStore(batch *Batch) bool {
 
 // hasBacklog reports whether a part of the queue is only in the store.
 func (s *Session) hasBacklog() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.lock()
+	defer s.unlock()
 	return s.queue.Paged() != nil
 }
 
@@ -118,7 +120,7 @@ func (r *Routed) isTooMuchFor(w *kv.Writer) bool {
 }
 
 // cannotBeStoredFor reports whether the message must be stored for a subscription or group, and
-// cannot. Messages of a group are stored for every member with QoS 1 or 2, also if its session ends
+// cannot. Messages of a group are stored for every member with QoS 1 or 2, even if its session ends
 // with its connection; see storeForGroups.
 func (r *Routed) cannotBeStoredFor(t target) bool {
 	fails := func(sub *Subscription) bool {
@@ -142,7 +144,8 @@ func (r *Routed) isQueuedFor(sub *Subscription) (queued bool) {
 	return queued
 }
 
-// dropUnstored reports a refused message of the program, or a refused will, and returns the error.
+// dropUnstored reports a refused message of the application, or a refused will, and returns the
+// error.
 func (b *Broker) dropUnstored(m *Message, publisher string) error {
 	err, why := b.storeRefusal()
 	b.drops.Drop(metrics.DroppedEvent{
@@ -150,4 +153,36 @@ func (b *Broker) dropUnstored(m *Message, publisher string) error {
 		Reason: why,
 	})
 	return err
+}
+
+// A single broker stores a QoS 2 message in one commit with the packet identifier of its publisher.
+// A store with shards may keep only a part of that commit in a crash, and the message would be lost
+// or come twice. So the broker refuses such a message. The nodes of a cluster need no such commit.
+
+var errQoS2OnShards = &errs.Error{
+	ReasonCode: packets.ImplementationSpecificError,
+	Reason:     "the server's store cannot take QoS 2 from a persistent session; publish with QoS 1",
+}
+
+// isSingleOnShards reports whether the broker has no cluster, and a store with shards.
+func (b *Broker) isSingleOnShards() bool {
+	store, ok := b.cfg.Storage.(kv.ShardedStorage)
+	return ok && b.cluster == nil && store.Shards() != nil
+}
+
+// spansShards reports whether a PUBLISH needs a commit that the store cannot make atomic.
+func (c *Conn) spansShards(p *packets.Publish) bool {
+	return p.QoS == 2 && c.b.isSingleOnShards() && c.s.checkPersistent() &&
+		c.b.cfg.Durabilities.ForTopic(p.TopicName, c.durability) != ack.DurabilityMemory
+}
+
+// refuseForShards answers a PUBLISH for which spansShards is true.
+func (c *Conn) refuseForShards(batch *Batch, p *packets.Publish) *connEnd {
+	c.b.drops.RefuseFor(limits.Cause{Limit: limits.CauseShards}, c.dropOf(p, metrics.DropOverLimit))
+	if c.version < packets.V5 {
+		return c.protocolEnd(errQoS2OnShards)
+	}
+	// Waiting does not lift this limit, so the answer is final.
+	r := refusal{code: errQoS2OnShards.ReasonCode, reason: errQoS2OnShards.Reason}
+	return c.answerRefused(batch, p, &r)
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/base/filterlist"
 	"github.com/shoalmq/shoal/internal/store/kv"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -16,7 +17,7 @@ import (
 // storedFilters is that index. With a shared store, its values are the writers to the shards of the
 // sessions, and otherwise nil.
 type storedFilters struct {
-	index      *topics.Index[*kv.Writer]
+	index      filterlist.Values[*kv.Writer]
 	validUntil time.Time
 }
 
@@ -53,7 +54,7 @@ func (b *Broker) dropUnusedStoredFilters() {
 
 // indexStoredFilters indexes the persistent sessions of other nodes if the nodes share a store, and
 // otherwise the sessions of all nodes that are offline or behind.
-func (b *Broker) indexStoredFilters() *topics.Index[*kv.Writer] {
+func (b *Broker) indexStoredFilters() filterlist.Values[*kv.Writer] {
 	index := topics.NewIndex[*kv.Writer]()
 	add := func(subscription []byte, w *kv.Writer, isOffline bool) {
 		sub, _ := b.readSubscription(ReservedPrefix, codec.NewReader(subscription))

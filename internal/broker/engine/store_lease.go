@@ -7,10 +7,9 @@ import (
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
 	"github.com/shoalmq/shoal/internal/store/sessionkv"
-	"github.com/shoalmq/shoal/internal/store/spool"
 )
 
-// This file has the sessions and wills that package keeper writes again after the store has lost
+// This file has the sessions and wills that package persist writes again after the store has lost
 // data.
 
 // markAllLost marks all sessions, because nobody knows which lack messages or subscriptions.
@@ -35,7 +34,7 @@ func (wills *storedWills) note(w *Will) {
 	}
 }
 
-// willContents is a keeper.Contents.
+// willContents is a persist.Contents.
 func (b *Broker) willContents(context.Context) (keys []string, _ func(string)) {
 	for key := range b.wills.byKey.Range {
 		keys = append(keys, key.(string))
@@ -55,7 +54,7 @@ func (b *Broker) willContents(context.Context) (keys []string, _ func(string)) {
 	}
 }
 
-// contents is a keeper.Contents.
+// contents is a persist.Contents.
 func (r *Sessions) contents(ctx context.Context) ([]string, func(string)) {
 	bodies := make(map[core.ID]bool) // those that have been written
 	return r.allIDs(), func(id string) {
@@ -65,7 +64,7 @@ func (r *Sessions) contents(ctx context.Context) ([]string, func(string)) {
 		}
 		defer release()
 		if s := r.Wake(id).lockLive(); s != nil {
-			defer s.mu.Unlock()
+			defer s.unlock()
 			if s.durable && (s.phase.Lives() || s.isEnding()) {
 				s.rewrite(bodies)
 				return
@@ -86,22 +85,13 @@ func (s *Session) rewrite(bodies map[core.ID]bool) {
 		}
 		if !bodies[e.Msg.ID] {
 			bodies[e.Msg.ID] = true
-			w.Write(spool.BodyOp(e.Msg))
+			w.Write(sessionkv.BodyOp(e.Msg))
 		}
-		return spool.EntryOp(space, e)
+		return sessionkv.SpoolEntryOp(space, e)
 	})
-	if s.paging != nil && s.paging.inDoubt > 0 {
-		ops = append(ops, spool.InDoubtOp(space, s.paging.inDoubt))
-	}
-	for _, seq := range s.paging.sweepSet().EndedInRange(&s.queue) {
-		ops = append(ops, sessionkv.EndOps(s.clientID, &core.Entry{Seq: seq})...)
-	}
-	sameThrough := s.queue.Last()
-	if s.b.pager == nil { // the store cannot delete a range
-		sameThrough = 0
-	}
-	w.Write(s.readSums().Delete(space))
-	for _, part := range spool.Replace(space, s.queue.Paged(), sameThrough, ops) {
+	commits := s.queue.replaceCommits(s.queue.Last(), append(ops, s.queue.inDoubtOps(space)...))
+	w.Write(s.queue.readSums().Delete(space))
+	for _, part := range commits {
 		w.Write(part...)
 	}
 	s.LogMeta()

@@ -2,30 +2,29 @@ package engine
 
 import (
 	"github.com/shoalmq/shoal/internal/base/errs"
-	"github.com/shoalmq/shoal/internal/broker/backlog"
-	"github.com/shoalmq/shoal/internal/broker/quota"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/store/kv"
 	"github.com/shoalmq/shoal/packets"
 )
 
-// Package backlog has the limit of the queues on the disk. This file finds out whether a message
+// limits.Backlog has the limit of the queues on the disk. This file finds out whether a message
 // would add to them.
 
 var errBacklogFull = &errs.Error{
 	ReasonCode: packets.QuotaExceeded,
-	Reason:     "the broker has no room for more queued messages, or retained ones; publish again later",
+	Reason:     "the broker has no space for more queued messages, or retained ones; publish again later",
 }
 
 // Backlog returns the size and the limit of the queues that are not in memory.
-func (b *Broker) Backlog() *backlog.Limit { return b.backlog }
+func (b *Broker) Backlog() *limits.Backlog { return b.backlog }
 
-// backlogStore implements backlog.Store.
+// backlogStore implements limits.BacklogStore.
 type backlogStore Broker
 
 func (b *backlogStore) Writer() *kv.Writer { return b.journal.KVWriter() }
 func (b *backlogStore) IsSharded() bool    { return (*Broker)(b).IsSharded() }
 func (b *backlogStore) Pages() bool        { return (*Broker)(b).PagesQueues() }
-func (b *backlogStore) QueuedBytes() int64 { return b.totals.UsedByAll(quota.QueuedBytes) }
+func (b *backlogStore) QueuedBytes() int64 { return b.totals.UsedByAll(limits.QueuedBytes) }
 
 func (b *backlogStore) IsReplicated() bool {
 	return b.cluster != nil && b.cluster.sharedWriter == nil
@@ -34,17 +33,6 @@ func (b *backlogStore) IsReplicated() bool {
 func (b *backlogStore) ReplicatedBytes() (bytes, listed int64) {
 	bytes, _ = b.cluster.State().SpooledBytes()
 	return bytes, b.cluster.State().SpooledListedBytes()
-}
-
-// countPaged updates the sum of paged entries. The caller holds s.mu.
-func (s *Session) countPaged() {
-	var bytes, listed int
-	p := s.pagingState()
-	if paged := s.queue.Paged(); paged != nil && s.phase.Lives() {
-		bytes, listed = paged.Bytes, paged.Listed
-	}
-	s.b.backlog.AddPaged(bytes-p.counted, listed-p.countedListed)
-	p.counted, p.countedListed = bytes, listed
 }
 
 // exceedsBacklog reports whether the routed message would add to a backlog that is at its limit.
@@ -82,10 +70,10 @@ func (r *Routed) addsToBacklogOf(t target) bool {
 }
 
 // addsToBacklog reports whether a message for the session would stay in the store. othersOnline
-// tells that other members of a group take the messages of a client that is away.
+// tells that other members of a group take the messages of a client that is offline.
 func (s *Session) addsToBacklog(othersOnline bool) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.lock()
+	defer s.unlock()
 	if s.conn == nil {
 		return s.isPersistent() && !othersOnline
 	}

@@ -9,7 +9,6 @@ import (
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
 	"github.com/shoalmq/shoal/internal/store/sessionkv"
-	"github.com/shoalmq/shoal/internal/store/spool"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -55,8 +54,8 @@ func (ls *localStore) StoreConnected(ctx context.Context, s *Session, expiry uin
 	by fsm.Creator,
 ) {
 	fails := ls.log.Fails()
-	isNew := expiry > 0 && ls.writeIfNew(s, expiry)
-	s.mu.Lock()
+	isNew := expiry > 0 && s.storeIfNew(expiry, func() {})
+	s.lock()
 	unsent := s.queue.Paged() != nil
 	s.queue.Entries(func(e *core.Entry) { unsent = unsent || e.State == core.Queued })
 	creator, next := s.creator, s.creatorAfter(by)
@@ -71,28 +70,15 @@ func (ls *localStore) StoreConnected(ctx context.Context, s *Session, expiry uin
 		s.disconnectedAt, s.expiry = since, interval
 		s.creator = creator
 	}
-	s.mu.Unlock()
+	s.unlock()
 	if !waits || (!fails && s.b.journal.flush(ctx, ack.DurabilityQuorum) == nil) {
 		return
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.lock()
+	defer s.unlock()
 	if s.shares > 0 {
 		s.queue.Hold(s.durable, 0)
 	}
-}
-
-// writeIfNew writes a session that the store does not have yet, and reports whether it did so.
-func (ls *localStore) writeIfNew(s *Session, expiry uint32) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.durable || !s.phase.Lives() {
-		return false
-	}
-	s.expiry = expiry
-	s.setDurable(true)
-	ls.Replace(s)
-	return true
 }
 
 // AwaitForgotten returns when the store has forgotten a session that has ended. After a crash, the
@@ -128,8 +114,8 @@ func (ls *localStore) Replace(s *Session) {
 		ls.Meta(s)
 		return
 	}
-	ops := append([]kv.Op{s.readSums().DeleteSpace(ls.space(s))}, s.wholeOps()...)
-	if ls.b.storesBroadcasts() {
+	ops := append([]kv.Op{s.queue.readSums().DeleteSpace(ls.space(s))}, s.wholeOps()...)
+	if ls.b.StoresBroadcasts() {
 		ops = append(ops, sessionkv.PositionOp(ls.space(s), s.LastBroadcast()))
 	}
 	ls.log.Write(ops...)
@@ -137,7 +123,7 @@ func (ls *localStore) Replace(s *Session) {
 }
 
 func (ls *localStore) Forget(s *Session) {
-	ls.log.Write(s.readSums().DeleteSpace(ls.space(s)),
+	ls.log.Write(s.queue.readSums().DeleteSpace(ls.space(s)),
 		kv.Op{Space: kv.SpaceSessions, Key: []byte(s.clientID)})
 	s.queue.EachStored(func(e *core.Entry) {
 		if e.SharesBody {
@@ -161,8 +147,8 @@ func (ls *localStore) Enqueued(s *Session, e *core.Entry) {
 	if s.b.pager == nil {
 		op = sessionkv.EntryOp(s.clientID, e)
 	} else {
-		s.noteStored(e)
-		op = spool.EntryOp(ls.space(s), e)
+		s.queue.noteStored(e)
+		op = sessionkv.SpoolEntryOp(ls.space(s), e)
 	}
 	if e.Broadcast && s.hasPosition { // a commit may begin between two calls of Write
 		ls.log.Write(op, sessionkv.PositionOp(op.Space, s.LastBroadcast()))
@@ -176,22 +162,22 @@ func (ls *localStore) Positioned(s *Session) {
 }
 
 func (ls *localStore) Sent(s *Session, e *core.Entry) {
-	if s.readSums().Covers(e.Seq) {
-		ls.log.Write(s.sums.Delete(ls.space(s)))
+	if s.queue.readSums().Covers(e.Seq) {
+		ls.log.Write(s.queue.readSums().Delete(ls.space(s)))
 	}
-	ls.log.Write(spool.StateOp(ls.space(s), e))
+	ls.log.Write(sessionkv.StateOpIn(ls.space(s), e))
 }
 
 func (ls *localStore) PubRecReceived(s *Session, e *core.Entry) {
-	ls.log.Write(spool.StateOp(ls.space(s), e))
+	ls.log.Write(sessionkv.StateOpIn(ls.space(s), e))
 }
 
 func (ls *localStore) EntryEnded(s *Session, e *core.Entry) {
 	ops := make([]kv.Op, 0, 3)
-	if s.readSums().Covers(e.Seq) {
-		ops = append(ops, s.sums.Delete(ls.space(s)))
+	if s.queue.readSums().Covers(e.Seq) {
+		ops = append(ops, s.queue.readSums().Delete(ls.space(s)))
 	}
-	ls.log.Write(spool.AppendEndOps(ops, ls.space(s), e)...)
+	ls.log.Write(sessionkv.AppendEndOps(ops, ls.space(s), e)...)
 }
 
 func (ls *localStore) Received(s *Session, packetID uint16) {
@@ -231,9 +217,9 @@ func (ls *localStore) AcksWhenStored(s *Session, slot AckSlot) bool {
 	slot.Pending = again
 	s.queue.SetToken(slot.ID, again)
 	a := ack.NewPending(func(code packets.ReasonCode) {
-		s.mu.Lock()
+		s.lock()
 		token, _ := s.queue.Pending(slot.ID)
-		s.mu.Unlock()
+		s.unlock()
 		if token == any(again) && !code.IsError() {
 			// otherwise the client has sent PUBREL, or the broker stops
 			s.resolve(slot, code)
@@ -278,6 +264,20 @@ func (localPages) Pages() bool { return true }
 
 func (p localPages) AfterCommit(_ string, a *ack.Pending) { p.log.EnqueueDespiteFailure(a) }
 
-func (p localPages) ReadPage(ctx context.Context, page spool.Page) ([]core.Entry, uint64, error) {
-	return spool.Read(ctx, p.store, page)
+func (p localPages) ReadPage(ctx context.Context, page sessionkv.Page,
+) ([]core.Entry, uint64, error) {
+	return sessionkv.ReadPage(ctx, p.store, page)
+}
+
+func (ls *localStore) PagedChanged(s *Session) {
+	sum := s.queue.ensureSums()
+	paged := s.queue.Paged()
+	sum.HasWill = sum.HasWill && s.b.wills.anyUnfinished()
+	// The store may still have reserved entries that the sums lack.
+	if paged == nil || sum.HasWill || !s.durable || !s.phase.Lives() || s.queue.Reserved() > 0 {
+		return
+	}
+	if ops := sum.Update(sessionkv.Space(s.clientID), paged); ops != nil {
+		ls.log.Write(ops...)
+	}
 }

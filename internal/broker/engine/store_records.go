@@ -85,14 +85,8 @@ func (b *Broker) readSubscription(clientID string, r *codec.Reader) (*Subscripti
 			"topic", stored.TopicFilter, "error", err)
 		return nil, nil
 	}
-	sub.watermarks = stored.Watermarks
-	if sub.watermarks != nil && b.cluster != nil {
-		sub.watermarks = b.cluster.handledBatches.Share(sub.watermarks)
-	}
+	sub.watermarks = b.cluster.shareWatermarks(stored.Watermarks)
 	sub.setCursor(stored.Cursor)
 	sub.retainedPending = stored.RetainedPending
 	return sub, nil
 }
-
-// MetaOp returns the Op that stores Meta in a shared store. The caller holds s.mu.
-func (s *Session) MetaOp() kv.Op { return sessionkv.SharedMetaOp(s.clientID, s.Meta(), s.epoch) }

@@ -11,14 +11,12 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/broker/phase"
-	"github.com/shoalmq/shoal/internal/state/broadcast"
+	"github.com/shoalmq/shoal/internal/state/fanout"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/record"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
 	"github.com/shoalmq/shoal/internal/store/sessionkv"
-	"github.com/shoalmq/shoal/internal/store/spool"
 )
 
 // This file has what a broker reads from its Storage when it starts. Package sessionkv describes
@@ -60,7 +58,7 @@ func (b *Broker) openStorage(ctx context.Context) error {
 	for _, s := range b.sessions.allLive() {
 		s.Visit(func() {
 			if s.queue.Paged() != nil {
-				b.journal.PagedChanged(s) // now that the wills are known
+				s.pagedChanged() // now that the wills are known
 			}
 		})
 	}
@@ -112,7 +110,7 @@ func (b *Broker) restoreSessions(ctx context.Context) (uncounted []string, _ err
 		s.Visit(s.finishStart)
 		s.resumePosition()
 		if !s.sleep() {
-			s.Visit(s.sleepLater)
+			s.Visit(func() { s.mark(dueHibernate) })
 		}
 	}
 	if b.pager == nil { // the store cannot be read later
@@ -127,17 +125,16 @@ func (b *Broker) restoreSessions(ctx context.Context) (uncounted []string, _ err
 // finishStart completes a session that the start has read. The caller holds s.mu.
 func (s *Session) finishStart() {
 	s.countInQuota()
-	s.sleepDue = true // the caller tries that at once
 	s.startExpiry(max(s.remainingExpiry(), 0))
-	s.sleepDue = false
+	s.takeDue(dueHibernate) // the caller tries that at once
 	s.checkRestored()
-	if s.queue.Paged() != nil && !s.readSums().HasWill {
-		s.b.journal.PagedChanged(s)
+	if s.queue.Paged() != nil && !s.queue.readSums().HasWill {
+		s.pagedChanged()
 	}
 }
 
-// resumePosition lets a session that the start has read go on where it was in the list of
-// broadcasts. No other goroutine uses the session yet.
+// resumePosition lets a session that the start has read go on where it was in the fan-out
+// log. No other goroutine uses the session yet.
 func (s *Session) resumePosition() {
 	if s.lastBroadcast == 0 {
 		return
@@ -146,7 +143,7 @@ func (s *Session) resumePosition() {
 	s.hasPosition = true
 	s.moveSubscriptions()
 	s.countFilters(-1)
-	if s.own != nil || s.isProtected() || s.shares > 0 { // these never sleep
+	if s.system != nil || s.isProtected() || s.shares > 0 { // these never sleep
 		s.Activate()
 	}
 }
@@ -156,22 +153,22 @@ func (s *Session) resumePosition() {
 func (b *Broker) restoreSession(ctx context.Context, s *Session, wasConnected bool,
 	uncounted *[]string,
 ) error {
-	s.enter(phase.Restoring)
-	if b.storesBroadcasts() {
-		s.lastBroadcast = broadcast.First
+	s.enter(PhaseRestoring)
+	if b.StoresBroadcasts() {
+		s.lastBroadcast = fanout.First
 	}
 	var entries []core.Entry // those that stay in memory
-	var records spool.QueueReader
+	var records sessionkv.QueueReader
 	var lastSent uint64
 	var unread, paged *core.Paged // the entries of the summary, and all that stay in the store
 	pages := b.pager != nil && (!b.RestoresWhole(s.clientID) || b.staysInStore(core.Size{}))
-	records = spool.QueueReader{
+	records = sessionkv.QueueReader{
 		Entry: func(e core.Entry) {
 			if lastSent == 0 && len(records.Sent) > 0 {
 				lastSent = slices.Max(slices.Collect(maps.Keys(records.Sent)))
 			}
-			s.noteStored(&e)
-			s.noteWill(&e)
+			s.queue.noteStored(&e)
+			s.queue.noteWill(&e)
 			if e.SharesBody {
 				b.bodies.Restore(e.Msg.ID)
 			}
@@ -185,8 +182,8 @@ func (b *Broker) restoreSession(ctx context.Context, s *Session, wasConnected bo
 		},
 		Received: s.queue.ResumeReceived,
 		Other: func(key, _ []byte, r *codec.Reader) error {
-			if bytes.Equal(key, spool.SummaryKey) {
-				sums := s.ensureSums().Read(r)
+			if bytes.Equal(key, sessionkv.SummaryKey) {
+				sums := s.queue.ensureSums().Read(r)
 				if pages = pages || b.staysInStore(sums.Size); pages {
 					unread = &core.Paged{From: sums.From, Through: sums.Through}
 					paged = sums
@@ -209,19 +206,20 @@ func (b *Broker) restoreSession(ctx context.Context, s *Session, wasConnected bo
 			return err
 		},
 	}
-	err := spool.ScanAround(ctx, b.cfg.Storage, sessionkv.Space(s.clientID), &unread, records.Read)
+	err := sessionkv.ScanAround(ctx, b.cfg.Storage, sessionkv.Space(s.clientID), &unread,
+		records.Read)
 	if err != nil {
 		return err
 	}
 	if paged != nil {
 		s.queue.ResumeRange(paged)
 	}
-	if unread != nil && s.sums.SharesBodies {
+	if unread != nil && s.queue.readSums().SharesBodies {
 		b.bodies.Uncounted(sessionkv.Space(s.clientID), unread.From, unread.Through)
 		*uncounted = append(*uncounted, sessionkv.Space(s.clientID))
 	}
 	n := len(entries)
-	entries, err = spool.ReadBodies(ctx, b.cfg.Storage, entries)
+	entries, err = sessionkv.ReadBodies(ctx, b.cfg.Storage, entries)
 	if err != nil {
 		return err
 	}
@@ -238,35 +236,21 @@ func (b *Broker) restoreSession(ctx context.Context, s *Session, wasConnected bo
 		}
 	}
 	s.queue.Skip(records.InDoubt) // later entries are not in doubt
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.lock()
+	defer s.unlock()
 	if wasConnected && s.queue.Len() > 0 {
 		records.InDoubt = s.queue.Last()
-		b.localWriter.Write(spool.InDoubtOp(sessionkv.Space(s.clientID), records.InDoubt))
+		b.localWriter.Write(sessionkv.InDoubtOp(sessionkv.Space(s.clientID), records.InDoubt))
 	}
 	if b.pager != nil && records.InDoubt > 0 {
-		s.pagingState().inDoubt = records.InDoubt
+		s.queue.setInDoubt(records.InDoubt)
 	}
-	if s.queue.Paged() != nil {
-		b.pager.watch(s)
-	}
-	s.enter(phase.Owned)
+	s.enter(PhaseOwned)
 	s.setDurable(true)
 	if wasConnected {
 		s.LogMeta() // the next restart must find the time of disconnection
 	}
 	return nil
-}
-
-// noteWill remembers a restored entry if it is a stored will; see hadWill.
-func (s *Session) noteWill(e *core.Entry) {
-	if e.Msg.ID.Origin == storedWillOrigin {
-		p := s.pagingState()
-		if p.wills == nil {
-			p.wills = make(map[GroupMessage]struct{})
-		}
-		p.wills[GroupMessage{e.Msg.ID, e.Share}] = struct{}{}
-	}
 }
 
 // restore is subscribe for a subscription that the store already has.
@@ -276,4 +260,29 @@ func (s *Session) restore(sub *Subscription, d decision) (bool, error) {
 	isNew, err := s.subscribe(sub, d)
 	s.durable = durable
 	return isNew, err
+}
+
+// countBodies reads which bodies the entries share that the start has left out. Until it has ended,
+// no body is deleted.
+func (b *Broker) countBodies(spaces []string) {
+	retry := func(step func() error) bool {
+		for logged := false; ; logged = true {
+			err := step()
+			if err == nil {
+				return true
+			}
+			if !logged && b.life.Err() == nil {
+				b.log.Error("cannot read a queue from the store; trying again", "error", err)
+			}
+			if !syncx.Sleep(b.life, kv.MaxRetryInterval) {
+				return false
+			}
+		}
+	}
+	for _, space := range spaces {
+		if !retry(func() error { return b.bodies.Count(b.life, b.cfg.Storage, space) }) {
+			return
+		}
+	}
+	retry(func() error { return b.bodies.Sweep(b.life, b.cfg.Storage, b.localWriter.Flush) })
 }

@@ -5,8 +5,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/metrics"
-	"github.com/shoalmq/shoal/internal/broker/health"
-	"github.com/shoalmq/shoal/internal/broker/phase"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
@@ -18,87 +17,85 @@ import (
 // member gets them if this node fails (guarantee 7). If the session ends with its connection,
 // nothing else of it is stored.
 
-// SessionLog implements core.Log. It passes changes of the queue to the journal, and reports
+// sessionLog implements core.Log. It passes changes of the queue to the journal, and reports
 // dropped messages. All methods are called with s.mu held.
-type SessionLog Session
+type sessionLog struct{ *Session }
 
-var _ core.Log = (*SessionLog)(nil)
+var _ queueOwner = sessionLog{}
 
 // Enqueued records that an entry was added to the queue.
-func (l *SessionLog) Enqueued(e *core.Entry) {
-	if l.own != nil {
-		(*Session)(l).countOwn(e, 1)
+func (l sessionLog) Enqueued(e *core.Entry) {
+	l.system.count(e, 1)
+	if q := l.bridge(); q != nil {
+		q.entered(e)
 	}
-	(*Session)(l).queueChanged()
+	l.queueChanged()
 	if l.b.access.HasAuthorizer() {
-		(*Session)(l).noteUnchecked(e)
+		l.noteUnchecked(e)
 	}
-	if e.Redelivered {
-		(*Session)(l).expectCopy(e)
+	if e.Redelivered && l.place != nil {
+		l.place.expectCopy(e)
 	}
 	if e.SharesBody {
 		l.b.bodies.Acquire(e.Msg)
 	}
-	if (*Session)(l).stores(e) {
-		l.b.journal.Enqueued((*Session)(l), e)
-		(*Session)(l).noteIfLong()
-		if l.conn == nil {
-			(*Session)(l).page(0) // the time matters only for a connected client
-		}
+	if l.stores(e) {
+		l.b.journal.Enqueued(l.Session, e)
+		l.noteIfLong()
 	}
 }
 
 // Sent records that an entry was sent to the client.
-func (l *SessionLog) Sent(e *core.Entry) {
-	if (*Session)(l).stores(e) {
-		l.b.journal.Sent((*Session)(l), e)
+func (l sessionLog) Sent(e *core.Entry) {
+	l.bridge().left(e)
+	if l.stores(e) {
+		l.b.journal.Sent(l.Session, e)
 	}
 }
 
 // PubRecReceived records the client's PUBREC for an entry.
-func (l *SessionLog) PubRecReceived(e *core.Entry) {
-	if (*Session)(l).stores(e) {
-		l.b.journal.PubRecReceived((*Session)(l), e)
+func (l sessionLog) PubRecReceived(e *core.Entry) {
+	if l.stores(e) {
+		l.b.journal.PubRecReceived(l.Session, e)
 	}
 }
 
 // Received records the packet identifier of a QoS 2 message from the client.
-func (l *SessionLog) Received(packetID uint16) {
-	if (*Session)(l).isPersistent() {
-		l.b.journal.Received((*Session)(l), packetID)
+func (l sessionLog) Received(packetID uint16) {
+	if l.isPersistent() {
+		l.b.journal.Received(l.Session, packetID)
 	}
 }
 
 // Completed records that the client has released a packet identifier.
-func (l *SessionLog) Completed(packetID uint16) {
-	if (*Session)(l).isPersistent() {
-		l.b.journal.Completed((*Session)(l), packetID)
+func (l sessionLog) Completed(packetID uint16) {
+	if l.isPersistent() {
+		l.b.journal.Completed(l.Session, packetID)
 	}
 }
 
 // Ended records that an entry has left the queue, and reports it if it was dropped.
-func (l *SessionLog) Ended(e *core.Entry, why core.Why) {
-	if l.own != nil {
-		(*Session)(l).countOwn(e, -1)
-	}
-	(*Session)(l).queueChanged()
-	(*Session)(l).entryEnded(e, why)
-	if l.b.cluster != nil {
-		(*Session)(l).recordAcked(e, why)
-		(*Session)(l).expectNoCopy(e)
+func (l sessionLog) Ended(e *core.Entry, why core.Why) {
+	l.system.count(e, -1)
+	l.bridge().left(e)
+	l.queueChanged()
+	l.entryEnded(e, why)
+	if l.place != nil {
+		l.place.recordAcked(e, why)
+		l.place.expectNoCopy(e)
 	}
 	// An entry that shares its body is in the store, even if the session no longer outlives its
 	// connection.
-	if e.Seq != 0 && (e.SharesBody || (*Session)(l).stores(e)) {
-		l.b.journal.EntryEnded((*Session)(l), e)
+	if e.Seq != 0 && (e.SharesBody || l.stores(e)) {
+		l.b.journal.EntryEnded(l.Session, e)
 	}
 	if e.Seq != 0 && e.SharesBody {
-		(*Session)(l).releaseBody(e)
+		l.releaseBody(e)
 	}
 	if (why == core.Withdrawn || why == core.Requeued) && e.Share != "" && e.IsRedeliverable() {
 		l.b.withdrawals.notify(e)
 	}
-	if e.Source == core.FromStream && !(*Session)(l).streamEntryEnded(e, why) {
+	if e.Source == core.FromStream && !l.streamEntryEnded(e, why) {
 		return
 	}
 	var reason metrics.DropReason
@@ -114,10 +111,12 @@ func (l *SessionLog) Ended(e *core.Entry, why core.Why) {
 		reason = metrics.DropTooLarge
 	case core.QueueFull:
 		reason = metrics.DropQueueFull
-		(*Session)(l).recordDropAtLimit(e)
+		l.place.recordDropAtLimit(e)
 		if e.Share == "" { // otherwise another member of the group may take it
-			(*Session)(l).noteDrop(e, reason)
+			l.noteDrop(e, reason)
 		}
+	case core.Replaced:
+		reason = metrics.DropReplaced
 	case core.InDoubt:
 		reason = metrics.DropOffline
 	case core.Acknowledged, core.SentOnce, core.Withdrawn, core.Requeued:
@@ -125,31 +124,26 @@ func (l *SessionLog) Ended(e *core.Entry, why core.Why) {
 	case core.Withheld, core.Removed:
 		return // whoever has decided it reports it
 	}
-	dropped := metrics.DroppedEvent{
-		ClientID: l.clientID, TopicName: e.Msg.TopicName, QoS: e.QoS,
-		Reason: reason,
-	}
-	if why == core.QueueFull && (*Session)(l).isProtected() {
-		l.b.drops.DropFor(health.OfQueue(l.clientID), e.QoS > 0, dropped)
+	dropped := l.dropOf(e, reason)
+	if why == core.QueueFull && l.isProtected() {
+		l.b.drops.DropFor(limits.CauseOfQueue(l.clientID), e.QoS > 0, dropped)
 		return
 	}
 	l.b.drops.Drop(dropped)
 }
 
 // dropReserved removes a reserved entry, and reports it as dropped. The caller holds s.mu.
-func (s *Session) dropReserved(e *core.Entry, reason metrics.DropReason, why health.Cause) {
+func (s *Session) dropReserved(e *core.Entry, reason metrics.DropReason, why limits.Cause) {
 	s.noteDrop(e, reason) // first, so that no crash stores only the removal
 	s.queue.RemoveReserved(e.Seq)
 	s.reportDrop(e, reason, why)
 }
 
-func (s *Session) reportDrop(e *core.Entry, reason metrics.DropReason, why health.Cause) {
+func (s *Session) reportDrop(e *core.Entry, reason metrics.DropReason, why limits.Cause) {
 	if e.Source == core.FromStream {
 		return // its reader gets it from the stream again
 	}
-	s.b.drops.DropFor(why, e.QoS > 0, metrics.DroppedEvent{
-		ClientID: s.clientID, TopicName: e.Msg.TopicName, QoS: e.QoS, Reason: reason,
-	})
+	s.b.drops.DropFor(why, e.QoS > 0, s.dropOf(e, reason))
 }
 
 // LogMeta stores the Meta of a durable session, and deletes the records of any other. The caller
@@ -180,8 +174,8 @@ func (s *Session) isPersistent() bool { return s.durable && s.expiry > 0 }
 
 // checkPersistent is isPersistent for a caller that does not hold s.mu.
 func (s *Session) checkPersistent() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.lock()
+	defer s.unlock()
 	return s.isPersistent()
 }
 
@@ -191,7 +185,7 @@ func (s *Session) stores(e *core.Entry) bool { return s.durable && (s.expiry > 0
 // storeForGroups makes the session durable, because it has joined a shared group. The caller holds
 // s.mu.
 func (s *Session) storeForGroups() {
-	if s.b.journal != nil && !s.durable && s.phase == phase.Owned {
+	if s.b.journal != nil && !s.durable && s.phase == PhaseOwned {
 		s.b.journal.FirstShare(s)
 		s.setDurable(true)
 		s.b.journal.Replace(s)
@@ -212,11 +206,26 @@ func (s *Session) storeOnConnect() {
 	}
 }
 
+// storeIfNew writes a persistent session that the store does not have yet, and reports whether it
+// did so. prepare is called before that, with s.mu held.
+func (s *Session) storeIfNew(expiry uint32, prepare func()) bool {
+	s.lock()
+	defer s.unlock()
+	if s.durable || !s.phase.Lives() {
+		return false
+	}
+	s.expiry = expiry
+	prepare()
+	s.setDurable(true)
+	s.b.journal.Replace(s)
+	return true
+}
+
 // prolong raises the Session Expiry Interval of a stored session for a client that is connecting,
 // and reports whether it has. A shorter interval waits until the CONNECT is accepted.
 func (s *Session) prolong(expiry uint32) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.lock()
+	defer s.unlock()
 	if !s.isPersistent() || expiry <= s.expiry {
 		return false
 	}
@@ -230,6 +239,7 @@ func (s *Session) prolong(expiry uint32) bool {
 func (s *Session) setDurable(durable bool) {
 	s.durable = durable
 	s.queue.Hold(durable, s.queue.Last())
+	s.mark(duePage)
 }
 
 // sendWhenStored sends waiting QoS 2 messages as soon as the journal has stored them. The caller
@@ -245,18 +255,12 @@ func (s *Session) sendWhenStored() {
 			s.retryStore()
 			return
 		}
-		s.mu.Lock()
+		s.lock()
+		defer s.unlock()
 		s.storing = false
-		if !s.isValid() {
-			s.mu.Unlock()
-			return
-		}
-		s.queue.Stored(seq)
-		s.sendQueued(s.b.Nano())
-		c := s.conn
-		s.mu.Unlock()
-		if c != nil {
-			c.Flush()
+		if s.isValid() {
+			s.queue.Stored(seq)
+			s.mark(dueSend)
 		}
 	})
 	if !s.queue.MayAwaitStore() {
@@ -271,8 +275,8 @@ func (s *Session) sendWhenStored() {
 // use their packet identifiers for others.
 func (s *Session) retryStore() {
 	time.AfterFunc(StoreRetryInterval, func() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
+		s.lock()
+		defer s.unlock()
 		s.storing = false
 		if s.phase.Lives() && s.b.life.Err() == nil {
 			s.sendWhenStored()
@@ -295,20 +299,6 @@ func (s *Session) storeSoon() {
 	if s.durable {
 		s.b.journalOf(s.clientID).later(func(packets.ReasonCode) {}, ack.DurabilityQuorum)
 	}
-}
-
-func (s *Session) logUnsubscribed(filter string) {
-	if s.durable {
-		s.b.journal.Unsubscribed(s, filter)
-	}
-}
-
-// Visit calls fn with the session's lock held, as the session calls the methods of its store. So
-// fn may use what those may use. It must not block.
-func (s *Session) Visit(fn func()) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	fn()
 }
 
 // SetChanges attaches a store's record of the changes that it has not stored yet, or removes it if
@@ -334,7 +324,7 @@ func (s *Session) AsChanges() fsm.Changes {
 	}
 	if paged := s.queue.Paged(); paged != nil {
 		c.Keep = fsm.Range{From: paged.From, Through: paged.Through}
-		c.Ended = s.paging.sweepSet().EndedInRange(&s.queue)
+		c.Ended = s.queue.sweepSet().EndedInRange(&s.queue.Session)
 	}
 	s.queue.EachStored(func(e *core.Entry) {
 		if s.stores(e) && !c.Keep.Has(e.Seq) {

@@ -6,11 +6,10 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/memory"
-	"github.com/shoalmq/shoal/internal/broker/quota"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
 	"github.com/shoalmq/shoal/internal/store/sessionkv"
-	"github.com/shoalmq/shoal/internal/store/spool"
 )
 
 // With a shared store that is paged, the entries of a backlog stay where they were written, in the
@@ -42,17 +41,16 @@ const keptSharedBytes = 32 << 20
 // set it, so that their short queues take the path of long ones.
 var PageSmallSharedBacklogs atomic.Bool
 
-// keepsSharedBacklog reports whether the queue stays in memory for that. The histories of streams
+// keepsSharedBacklog reports whether a queue stays in memory for that. The histories of streams
 // have as much again, so that a large one does not push the small queues out.
-func (s *Session) keepsSharedBacklog() bool {
-	b := s.b
+func (b *Broker) keepsSharedBacklog(isStream bool) bool {
 	if b.cluster == nil || b.cluster.sharedWriter == nil ||
 		b.hasTinyWindow() && PageSmallSharedBacklogs.Load() {
 		return false
 	}
-	used := b.totals.UsedByAll(quota.QueuedBytes)
-	if s.isStream() {
-		used = b.totals.Streams.Used(quota.QueuedBytes)
+	used := b.totals.UsedByAll(limits.QueuedBytes)
+	if isStream {
+		used = b.totals.Streams.Used(limits.QueuedBytes)
 	}
 	return used < min(keptSharedBytes, 2*int64(memory.LargestMessage(b.MemoryLimit())))
 }
@@ -61,8 +59,9 @@ func (p sharedPages) AfterCommit(clientID string, a *ack.Pending) {
 	p.cl.sharedWriter.EnqueueSettled(a, sessionkv.Space(clientID))
 }
 
-func (p sharedPages) ReadPage(ctx context.Context, page spool.Page) ([]core.Entry, uint64, error) {
-	entries, through, err := spool.Read(ctx, p.cl.sharedWriter.Store(), page)
+func (p sharedPages) ReadPage(ctx context.Context, page sessionkv.Page,
+) ([]core.Entry, uint64, error) {
+	entries, through, err := sessionkv.ReadPage(ctx, p.cl.sharedWriter.Store(), page)
 	for i := range entries {
 		sessionkv.ForgetExchange(&entries[i])
 	}
@@ -78,39 +77,10 @@ func (s *Session) SharedEntryOp(e *core.Entry) kv.Op {
 		return sessionkv.EntryOp(s.clientID, e)
 	}
 	size := len(e.Msg.Payload)
-	if size >= largeBody || size >= spool.ShareFrom && (s.conn == nil || s.queue.Blocked()) {
-		return spool.EntryOpWithBody(sessionkv.Space(s.clientID), e)
+	if size >= largeBody || size >= sessionkv.ShareFrom && (s.conn == nil || s.queue.Blocked()) {
+		return sessionkv.EntryOpWithBody(sessionkv.Space(s.clientID), e)
 	}
-	return spool.EntryOp(sessionkv.Space(s.clientID), e)
-}
-
-// backlogOps returns the Op that stores the backlog record, if the session needs one. The caller
-// holds s.mu.
-func (s *Session) backlogOps() []kv.Op {
-	if s.paging == nil {
-		return nil
-	}
-	backlog := &s.paging.backlog
-	paged := s.queue.Paged()
-	if paged != nil {
-		backlog.Settle(paged.Through, s.b.Nano())
-	}
-	backlog.GroupInDoubt = s.paging.groupInDoubt
-	backlog.InDoubt = s.paging.inDoubt
-	if backlog.LastPaged == 0 {
-		return nil
-	}
-	return []kv.Op{sessionkv.BacklogOp(s.clientID, backlog, paged)}
-}
-
-// WriteBacklog stores which entries are not in memory. The caller holds s.mu.
-func (s *Session) WriteBacklog() {
-	if !s.NeedsStoring() {
-		return
-	}
-	if ops := s.backlogOps(); ops != nil {
-		s.b.cluster.sharedWriter.Write(sessionkv.Space(s.clientID), s.fence, nil, ops...)
-	}
+	return sessionkv.SpoolEntryOp(sessionkv.Space(s.clientID), e)
 }
 
 // LoadShared is sessionkv.Load for the shared store.

@@ -10,7 +10,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/broker/limits"
-	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/store/kv"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
@@ -64,7 +63,7 @@ func TestNoCommitBeginsWithinAnExchange(t *testing.T) {
 	})
 }
 
-// A client's PUBLISH is such an exchange. It is not routed while a commit is about to begin.
+// A client's PUBLISH is such an exchange. It is not routed while a commit is about to start.
 func TestPublishIsAnExchange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := New(Config{Storage: new(commits), WriteDelay: -1})
@@ -90,9 +89,9 @@ func TestPublishIsAnExchange(t *testing.T) {
 		pub.Send(&packets.Publish{QoS: 2, TopicName: "t", PacketID: 1})
 		pub.ExpectNothing(time.Minute)
 		s := b.sessions.Wake("sub")
-		s.mu.Lock()
+		s.lock()
 		require.Zero(t, s.queue.Len())
-		s.mu.Unlock()
+		s.unlock()
 		j.Internals().Mu.Lock()
 		j.Internals().ResumeGroups()
 		j.Internals().Mu.Unlock()
@@ -118,7 +117,7 @@ func (*stuckStore) Scan(context.Context, string, []byte, func(key, value []byte)
 
 func (*stuckStore) Close() error { return nil }
 
-// While the store does not respond, messages that the program publishes wait for room in the
+// While the store does not respond, messages that the application publishes wait for space in the
 // journal, or are refused. The journal keeps its limit, whether they are published one after
 // another or at the same time.
 func TestJournalTakesNoMoreFromTheProgramThanItsBound(t *testing.T) {
@@ -131,11 +130,11 @@ func TestJournalTakesNoMoreFromTheProgramThanItsBound(t *testing.T) {
 				defer func() { require.NoError(t, b.Shutdown(context.WithoutCancel(t.Context()))) }()
 				defer close(store.free)
 				s := b.newSession("persistent")
-				s.enter(phase.Owned)
+				s.enter(PhaseOwned)
 				s.expiry = 1000
-				s.mu.Lock()
+				s.lock()
 				s.setDurable(true)
-				s.mu.Unlock()
+				s.unlock()
 				b.Sessions().put(s)
 				_, err := s.subscribe(&Subscription{s: s, filter: "t", qos: 1}, decision{})
 				require.NoError(t, err)

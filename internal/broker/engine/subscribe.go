@@ -3,13 +3,15 @@ package engine
 import (
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/broker/membership"
-	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/broker/routes"
+	"github.com/shoalmq/shoal/internal/state/naming"
 	"github.com/shoalmq/shoal/internal/store/sessionkv"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
@@ -110,7 +112,7 @@ func (c *Conn) finishSubscribes(batch *Batch) *connEnd {
 	}
 	lastNumber := c.b.retainedSoFar((*waitContext)(c), all)
 	if c.s.isDetached(c) {
-		return &connEnd{code: packets.SessionTakenOver, err: errConnClosed}
+		return takenOver()
 	}
 	c.subscribing.release()
 	batch.unanswered = nil
@@ -194,7 +196,7 @@ func (c *Conn) observeUnsubscribed(packetID uint16, gone []*Subscription) {
 //   - access.Control.CheckFilter: for a new SUBSCRIBE, but not on a local connection; for an
 //     operator's subscription; and for an explanation.
 //   - access.Control.Authorize: for these three, and for each later check; see auth_check.go.
-//   - Session.subscribe: under the session's lock, also when the session is restored or moves.
+//   - Session.subscribe: under the session's lock, even when the session is restored or moves.
 func (c *Conn) subscribe(ctx context.Context, p *packets.Subscription, ids []uint32,
 	user []packets.UserProperty,
 ) (sub *Subscription, isNew bool, err error) {
@@ -202,13 +204,14 @@ func (c *Conn) subscribe(ctx context.Context, p *packets.Subscription, ids []uin
 	if err != nil {
 		return nil, false, err
 	}
-	if err := c.b.limits.CheckSubscription(p, user); err != nil {
+	isSetting := c.local != nil && naming.IsQueueSetting(p.TopicFilter)
+	if err := c.b.limits.CheckSubscription(p, user); err != nil && !isSetting {
 		return nil, false, err
 	}
 	d := decision{asked: true, epoch: c.b.access.Epoch().Now()}
 	if c.local == nil {
 		err := c.maySubscribe(ctx, p, sub, user, &d.Restriction)
-		if c.b.own.HasStreams() {
+		if c.b.system.HasStreams() {
 			sub.setCursor(c.s.takePrepared())
 		}
 		if err != nil {
@@ -235,10 +238,10 @@ func (c *Conn) subscribe(ctx context.Context, p *packets.Subscription, ids []uin
 
 // maySubscribe asks the Authorizer and the interceptors. Interceptors may reduce the QoS.
 func (c *Conn) maySubscribe(ctx context.Context, p *packets.Subscription, sub *Subscription,
-	user []packets.UserProperty, r *rights.Restriction,
+	user []packets.UserProperty, r *access.Restriction,
 ) error {
 	control := &c.b.access
-	if err := control.CheckFilter(c.clientID, c.mount, sub.filter); err != nil {
+	if err := control.CheckFilter(c.clientID, c.mount, sub.filter, c.principal); err != nil {
 		return err
 	}
 	request := control.SubscribeRequest(c.clientID, c.principal, sub.filter, sub.qos, r)
@@ -266,11 +269,11 @@ func (b *Broker) commitSubscriptions(ctx context.Context, subs []*Subscription, 
 			some = true
 			retained = retained || sub.retainedDedup.Load() != nil
 			if sub.s != nil {
-				sub.s.mu.Lock()
+				sub.s.lock()
 				if sub.s.durable {
 					durable = append(durable, sessionkv.Space(sub.s.clientID))
 				}
-				sub.s.mu.Unlock()
+				sub.s.unlock()
 			}
 		}
 	}
@@ -298,8 +301,8 @@ func (b *Broker) commitSubscriptions(ctx context.Context, subs []*Subscription, 
 
 // isDetached reports whether c is no longer the session's connection.
 func (s *Session) isDetached(c *Conn) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.lock()
+	defer s.unlock()
 	return !s.serves(c)
 }
 
@@ -341,7 +344,7 @@ func (c *Conn) handleUnsubscribe(batch *Batch, p *packets.Unsubscribe) *connEnd 
 		defer c.b.stayInGroups(replaced)
 		switch {
 		case c.s.isDetached(c):
-			return &connEnd{code: packets.SessionTakenOver, err: errConnClosed}
+			return takenOver()
 		case err == nil:
 		case c.version != packets.V5: // its UNSUBACK cannot tell of a failure
 			return &connEnd{code: packets.ServerUnavailable, err: err}
@@ -393,25 +396,40 @@ func (c *Conn) commitUnsubscribes(pending []pendingSubscribe) error {
 	}
 	ctx, cancel := c.contextUntil(time.Now().Add(routes.SubscribeTimeout))
 	defer cancel()
-	if cl := c.b.cluster; cl != nil && len(gone) > 0 {
-		// The subscriptions no longer exist on this node. An error in telling the others is not
-		// worth a refusal.
-		_ = cl.AwaitRoutes(ctx, gone)
-	}
+	c.b.cluster.awaitUnsubscribed(ctx, gone...)
 	return c.s.flushJournal(ctx, c.durability)
 }
 
 func (s *Session) flushJournal(ctx context.Context, d ack.Durability) error {
-	s.mu.Lock()
+	s.lock()
 	durable := s.durable
-	s.mu.Unlock()
+	s.unlock()
 	if durable {
 		if err := s.b.journalOf(s.clientID).flush(ctx, d); err != nil {
 			return err
 		}
 	}
-	if s.IsOutdated() { // see isValid
+	if s.place.IsOutdated() { // see isValid
 		return membership.ErrEvicted
 	}
 	return nil
+}
+
+const shareHint = "this is an ordinary filter here; a shared subscription is $share/GROUP/FILTER, " +
+	"with $share in lower case"
+
+// hintAtShare tells the client, and once the log, of a filter that other brokers take for a shared
+// subscription. It is valid [MQTT-4.8.2-1], but nobody publishes there.
+func (c *Conn) hintAtShare(ack *packets.SubAck, filter string) {
+	first, _, _ := strings.Cut(filter, "/")
+	if first == "$share" || !strings.EqualFold(first, "$share") && first != "$queue" {
+		return
+	}
+	if !c.quiet && !ack.Properties.ReasonString.Set {
+		ack.Properties.ReasonString = packets.Some(first + "/…: " + shareHint)
+	}
+	if !c.b.hintedShare.Swap(true) {
+		c.logger().Warn("a subscription is not shared, and will probably get nothing",
+			"topic", filter[:min(len(filter), 200)], "remedy", shareHint)
+	}
 }

@@ -18,15 +18,15 @@ import (
 //     node, and their last messages for the group arrive. These would otherwise count as dropped.
 //
 // If a node does not answer in time, the subscription stays, and the consumer goes on. A client is
-// told that its UNSUBSCRIBE has failed. The subscription of an own session ends later by itself.
+// told that its UNSUBSCRIBE has failed. The subscription of a system session ends later by itself.
 
-// replacedBy returns the subscriptions of an UNSUBSCRIBE that must wait. These are all of one of
-// the broker's own sessions, whose successor may be another session. Of a client, they are those
-// that overlap another subscription, if one of the two is shared.
+// replacedBy returns the subscriptions of an UNSUBSCRIBE that must wait. These are all of a system
+// session, whose successor may be another session. Of a client, they are those that overlap another
+// subscription, if one of the two is shared.
 func (c *Conn) replacedBy(filters []string) (replaced []*Subscription) {
 	s := c.s
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.lock()
+	defer s.unlock()
 	if c.b.cluster == nil || c.local == nil && s.shares == 0 {
 		return nil
 	}

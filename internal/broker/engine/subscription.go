@@ -6,18 +6,18 @@ import (
 	"sync/atomic"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
-	"github.com/shoalmq/shoal/internal/broker/phase"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/broker/retain"
-	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/broker/sharing"
-	"github.com/shoalmq/shoal/internal/state/cursor"
 	"github.com/shoalmq/shoal/internal/state/dedup"
+	"github.com/shoalmq/shoal/internal/state/naming"
+	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
 
-// Subscription is one subscription of a session, or of the program. Once it is in the index, only
-// ended, retainedPending, place and retainedDedup change; a new SUBSCRIBE replaces it.
+// Subscription is one subscription of a session, or of the application. Once it is in the index,
+// only ended, retainedPending, place and retainedDedup change; a new SUBSCRIBE replaces it.
 type Subscription struct {
 	s     *Session           // nil for a subscription of the program
 	local *LocalSubscription // nil for a subscription of a session
@@ -43,8 +43,8 @@ type Subscription struct {
 // subscriptionExtras has the fields that most subscriptions do not need.
 type subscriptionExtras struct {
 	identifiers []uint32
-	groupFilter string         // the filter of a shared subscription without "$share/…"
-	position    *cursor.Cursor // see deliver_stream.go; guarded by s.mu
+	groupFilter string       // the filter of a shared subscription without "$share/…"
+	position    *core.Cursor // see deliver_stream.go; guarded by s.mu
 
 	place sharing.Place[*Subscription] // in its group, if it is shared
 }
@@ -95,7 +95,7 @@ func (sub *Subscription) owner() string {
 }
 
 // parseSubscription checks a subscription against the specification and the broker's
-// Capabilities. Those are for clients, so the broker's own sessions may have any filter.
+// Capabilities. Those are for clients, so the system sessions may have any filter.
 func (b *Broker) parseSubscription(clientID string, p *packets.Subscription, ids []uint32,
 ) (*Subscription, error) {
 	refuse := func(code packets.ReasonCode, problem, clause string) error {
@@ -112,7 +112,7 @@ func (b *Broker) parseSubscription(clientID string, p *packets.Subscription, ids
 	sub := newSubscription(p.TopicFilter, min(p.QoS, b.caps.HighestQoS()), ids)
 	sub.noLocal, sub.retainAsPublished = p.NoLocal, p.RetainAsPublished
 	sub.retainHandling = p.RetainHandling
-	if isReserved(clientID) {
+	if naming.IsReserved(clientID) {
 		return sub, nil
 	}
 	if sub.shared && b.caps.NoSharedSubscriptions {
@@ -128,7 +128,7 @@ func (b *Broker) parseSubscription(clientID string, p *packets.Subscription, ids
 
 // decision is what the Authorizer has said about a new subscription.
 type decision struct {
-	rights.Restriction
+	access.Restriction
 	asked bool
 	epoch uint32 // the Epoch before it was asked
 }
@@ -136,15 +136,15 @@ type decision struct {
 // subscribe adds a subscription to the session and the index. It replaces an earlier one with the
 // same filter [MQTT-3.8.4-3]. Unless d is still valid, the session has to be checked again.
 func (s *Session) subscribe(sub *Subscription, d decision) (isNew bool, err error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.lock()
+	defer s.unlock()
 	if !s.phase.Lives() {
 		return false, errConnClosed
 	}
 	s.takeMissed()
 	old := s.subs.Get(sub.filter)
 	// What the client has subscribed to before stays, even if the limit is lower now.
-	if old == nil && s.conn != nil && s.own == nil && s.subs.Len() >= s.limits.Subscriptions {
+	if old == nil && s.conn != nil && s.system == nil && s.subs.Len() >= s.limits.Subscriptions {
 		return false, &errs.Error{
 			ReasonCode: packets.QuotaExceeded,
 			Reason:     "the session has as many subscriptions as the server allows",
@@ -161,8 +161,8 @@ func (s *Session) subscribe(sub *Subscription, d decision) (isNew bool, err erro
 		return false, errTooManySubscriptions
 	}
 	if old != nil {
-		s.setRight(old, rights.Restriction{}) // a suspended member returns to its group
-		if s.phase != phase.Restoring {       // otherwise sub is the stored one
+		s.setRight(old, access.Restriction{}) // a suspended member returns to its group
+		if s.phase != PhaseRestoring {        // otherwise sub is the stored one
 			sub.retainedPending = old.retainedPending
 		}
 	}
@@ -198,6 +198,7 @@ func (s *Session) subscribe(sub *Subscription, d decision) (isNew bool, err erro
 	}
 	s.logSubscription(sub)
 	s.reviewProtection()
+	s.bridge().applySetting(sub.filter, true)
 	return old == nil, nil
 }
 
@@ -245,16 +246,17 @@ func (b *Broker) countSubscription(sub *Subscription, n int) {
 		n = 0 // Sessions.absent has it
 	}
 	b.filters.Add(sub.filter, n)
-	if b.cluster != nil {
-		b.cluster.routes.Count(sub.filter, n)
-	}
+	b.cluster.countRoute(sub.filter, n)
 }
 
 // grant returns the part of Session.grantOf that needs no lock.
-func (sub *Subscription) grant() rights.Grant {
-	g := rights.Grant{Filter: sub.filter}
+func (sub *Subscription) grant() access.Grant {
+	g := access.Grant{Filter: sub.filter}
 	if sub.noLocal {
 		g.NoLocal = sub.owner()
+		if sub.s != nil && sub.s.bridge() != nil {
+			g.NoLocal = sub.s.bridge().publisher
+		}
 	}
 	return g
 }
@@ -266,8 +268,8 @@ func (sub *Subscription) excludes(publisher string) bool {
 
 // unsubscribe ends a subscription and returns it, or nil if there was none.
 func (s *Session) unsubscribe(filter string) *Subscription {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.lock()
+	defer s.unlock()
 	sub := s.subs.Get(filter)
 	if sub == nil || !s.endSubscription(sub) {
 		return nil
@@ -281,7 +283,7 @@ func (s *Session) endSubscription(sub *Subscription) bool {
 		return false
 	}
 	s.takeMissed()
-	s.restrictions = s.restrictions.With(sub.filter, rights.Restriction{})
+	s.restrictions = s.restrictions.With(sub.filter, access.Restriction{})
 	s.subs.Delete(sub.filter)
 	sub.ended = true
 	if sub.cursor() != nil {
@@ -291,8 +293,11 @@ func (s *Session) endSubscription(sub *Subscription) bool {
 	if sub.shared {
 		s.shares--
 	}
-	s.logUnsubscribed(sub.filter)
+	if s.durable {
+		s.b.journal.Unsubscribed(s, sub.filter)
+	}
 	s.b.removeSubscription(sub)
 	s.reviewProtection()
+	s.bridge().applySetting(sub.filter, false)
 	return true
 }

@@ -19,7 +19,8 @@ import (
 	"github.com/shoalmq/shoal/topics"
 )
 
-// SubscribeOptions configures a subscription of the program. See shoal.SubscribeOptions.
+// SubscribeOptions configures a subscription of the application. See
+// shoal.SubscribeOptions.
 type SubscribeOptions struct {
 	QoS               packets.QoS
 	Buffer            int
@@ -32,8 +33,9 @@ type SubscribeOptions struct {
 	SkipWhenFull      bool
 }
 
-// LocalSubscription is a subscription of the program without a Name, and so without a session.
-// The goroutines that route messages fill its queue, and the program empties it, both with mu held.
+// LocalSubscription is a subscription of the application without a Name, and so without a session.
+// The goroutines that route messages fill its queue, and the application empties it, both with mu
+// held.
 type LocalSubscription struct {
 	b    *Broker
 	subs []*Subscription
@@ -50,7 +52,7 @@ type LocalSubscription struct {
 	queued  uint64 // counts the messages that were added to queue
 	emptyAt int64  // when the queue was last empty
 	signal  chan struct{}
-	// progress measures how fast the program calls Next.
+	// progress measures how fast the application calls Next.
 	progress      pace.Progress
 	retainedDedup retain.Dedup // of all filters
 	// replays has the retained messages that Next has not returned yet. Only the goroutines that
@@ -76,7 +78,7 @@ func (e *localEntry) message() Message {
 	return m
 }
 
-// Subscribe makes a subscription of the program that has no session. When it returns, all nodes
+// Subscribe makes a subscription of the application that has no session. When it returns, all nodes
 // know the subscription.
 func (b *Broker) Subscribe(ctx context.Context, filters []string,
 	opts SubscribeOptions,
@@ -164,8 +166,8 @@ func (l *LocalSubscription) push(r *Routed, sub *Subscription, m *core.Message, 
 	return true
 }
 
-// keptLocal is the number of entries up to which an empty queue keeps its memory. So a program that
-// keeps up costs no allocation.
+// keptLocal is the number of entries up to which an empty queue keeps its memory. So an application
+// that keeps up costs no allocation.
 const keptLocal = 64
 
 // pop removes the first entry of the queue. The caller holds l.mu.

@@ -6,8 +6,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/ipnet"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/outbox"
-	"github.com/shoalmq/shoal/internal/broker/trace"
-	"github.com/shoalmq/shoal/internal/broker/view"
+	"github.com/shoalmq/shoal/internal/broker/monitor"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -16,7 +15,7 @@ import (
 // small enough to be inlined, so that they cost one atomic load while no trace is running.
 
 // Tracer returns the traces in which this node takes part.
-func (b *Broker) Tracer() *trace.Tracer { return &b.tracer }
+func (b *Broker) Tracer() *monitor.Tracer { return &b.tracer }
 
 // ClientsIn returns the ClientIDs of the clients in a network that are connected to this node.
 func (b *Broker) ClientsIn(network netip.Prefix) (ids []string) {
@@ -28,8 +27,8 @@ func (b *Broker) ClientsIn(network netip.Prefix) (ids []string) {
 	return ids
 }
 
-func (c *Conn) traced() trace.Conn {
-	return trace.Conn{
+func (c *Conn) traced() monitor.TraceConn {
+	return monitor.TraceConn{
 		ClientID: c.clientID, Remote: c.remote, Version: c.version, Mount: c.mount,
 	}
 }
@@ -67,15 +66,15 @@ func (c *Conn) traceEnd(end *connEnd) {
 	if !c.established {
 		text = "the connection was not accepted: "
 	}
-	c.b.tracer.AddOfConn(c.traced(), &trace.Event{
-		Kind: trace.Closed, ReasonCode: end.code, Text: text + end.String(),
+	c.b.tracer.AddOfConn(c.traced(), &monitor.TraceEvent{
+		Kind: monitor.TraceClosed, ReasonCode: end.code, Text: text + end.String(),
 	})
 }
 
 // event describes the message that is being routed.
-func (r *Routed) event(kind string) trace.Event {
+func (r *Routed) event(kind string) monitor.TraceEvent {
 	p := r.packet
-	return trace.Event{
+	return monitor.TraceEvent{
 		Kind: kind, Publisher: r.publisher, Topic: p.TopicName, QoS: r.QoS(), Retain: p.Retain,
 		Size: len(p.Payload), Payload: p.Payload,
 	}
@@ -89,16 +88,16 @@ func (b *Broker) traceRouted(r *Routed, matched bool) {
 }
 
 func (b *Broker) addRouted(r *Routed, matched bool) {
-	e := r.event(trace.Routed)
+	e := r.event(monitor.TraceRouted)
 	e.ClientID = r.publisher
 	if !matched {
-		e.Reason = trace.NoSubscribers
+		e.Reason = monitor.NoSubscribers
 	}
 	b.tracer.Add(&e)
 }
 
-// TraceHop is called for a message that is sent to another node (trace.Forwarded), or has come from
-// one (trace.Received).
+// TraceHop is called for a message that is sent to another node (monitor.TraceForwarded), or has
+// come from one (monitor.TraceReceived).
 func (b *Broker) TraceHop(kind string, r *Routed, peer string) {
 	if b.tracer.On() {
 		b.addHop(kind, r, peer)
@@ -120,7 +119,7 @@ func (b *Broker) traceDelivery(batch *Batch, sub *Subscription, qos packets.QoS,
 
 func (b *Broker) addDelivery(batch *Batch, sub *Subscription, qos packets.QoS, taken bool) {
 	r := &batch.routed
-	e := r.event(trace.Delivered)
+	e := r.event(monitor.TraceDelivered)
 	e.ClientID = sub.owner()
 	e.TopicFilter = sub.filter
 	e.QoS = qos
@@ -145,24 +144,24 @@ func (b *Broker) addDelivery(batch *Batch, sub *Subscription, qos packets.QoS, t
 		e.Reason = sub.s.history.Load().DroppedSince(e.Topic, batch.now)
 	}
 	if !taken {
-		e.Kind = trace.Skipped
+		e.Kind = monitor.TraceSkipped
 	}
 	b.tracer.Add(&e)
 }
 
 func (s *Session) traceAcknowledged(e *core.Entry) {
 	m := e.Msg
-	s.b.tracer.Add(&trace.Event{
-		Kind: trace.Acknowledged, ClientID: s.clientID, Publisher: m.Publisher,
+	s.b.tracer.Add(&monitor.TraceEvent{
+		Kind: monitor.TraceAcknowledged, ClientID: s.clientID, Publisher: m.Publisher,
 		PacketID: e.PacketID, Topic: m.TopicName, TopicFilter: e.Share, QoS: e.QoS,
 		Size: len(m.Payload),
 	})
 }
 
-func (s *Session) traceRefusal(r *view.RefusedSubscription) {
+func (s *Session) traceRefusal(r *monitor.RefusedSubscription) {
 	if s.b.tracer.On() {
-		s.b.tracer.Add(&trace.Event{
-			Kind: trace.Refused, ClientID: s.clientID, TopicFilter: r.TopicFilter,
+		s.b.tracer.Add(&monitor.TraceEvent{
+			Kind: monitor.TraceRefused, ClientID: s.clientID, TopicFilter: r.TopicFilter,
 			ReasonCode: r.ReasonCode, Text: r.Reason,
 		})
 	}

@@ -69,11 +69,12 @@ func willMessage(clientID string, w *packets.Will) *Message {
 	}
 }
 
-func newWill(b *Broker, c *Conn, p *packets.Connect, m *Message) *Will {
+func newWill(c *Conn, p *packets.Connect, m *Message) *Will {
 	if m == nil {
 		return nil
 	}
-	w := &Will{b: b, client: c.info(), message: *m}
+	w := &Will{b: c.b, client: c.info(), message: *m}
+	w.message.User = c.principal.User()
 	if p.Will != nil {
 		w.delay = time.Duration(p.Will.Properties.WillDelayInterval.Or(0)) * time.Second
 	}
@@ -93,7 +94,7 @@ func (w *Will) ConnectionEnded(over bool) {
 	}
 }
 
-// startDelay returns false if the delay has begun before, or the will is cancelled.
+// startDelay returns false if the delay has started before, or the will is cancelled.
 func (w *Will) startDelay() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -131,6 +132,11 @@ func (w *Will) cancelByClient() <-chan struct{} {
 	if !w.Cancel() {
 		return nil
 	}
+	return w.finish()
+}
+
+// finish forgets a will that will never be published. Its result is that of cancelByClient.
+func (w *Will) finish() <-chan struct{} {
 	w.unstore()
 	if w.b.cluster == nil {
 		return nil
@@ -173,9 +179,6 @@ func (w *Will) setPrincipal(p *access.Principal) {
 	w.storeAgain(0)
 }
 
-// Stop cancels a delayed will when the broker shuts down.
-func (w *Will) Stop() { w.Cancel() }
-
 // Publish publishes the will, unless that has happened. The client's authorization is checked as
 // for any message.
 func (w *Will) Publish() {
@@ -203,15 +206,7 @@ func (w *Will) PublishNow() {
 		}
 	}
 	m := w.message
-	drop := func(why metrics.DropReason) {
-		b.drops.Drop(metrics.DroppedEvent{
-			ClientID: w.client.ClientID, TopicName: m.TopicName, QoS: m.QoS,
-			Reason: why,
-		})
-	}
-	w.mu.Lock()
-	client := w.client
-	w.mu.Unlock()
+	client := w.clientInfo()
 	err := w.authorize(client)
 	reason := metrics.DropNotAuthorized
 	if err == nil {
@@ -224,7 +219,7 @@ func (w *Will) PublishNow() {
 		w.tryAgain()
 		return
 	case err != nil:
-		drop(reason)
+		b.drops.Drop(m.dropped(client.ClientID, reason))
 	case m.QoS > 0 && b.IsFarOverLimit(m.TopicName):
 		b.DropAtTenantLimit(client.ClientID, m.TopicName, m.QoS)
 	default:
@@ -234,10 +229,7 @@ func (w *Will) PublishNow() {
 		w.send(&m)
 		return
 	}
-	w.unstore()
-	if b.cluster != nil {
-		b.cluster.node.WillDone(w.client.ClientID, w.epoch)
-	}
+	w.finish()
 }
 
 // authorize returns an error unless the client may publish its will now.
@@ -301,13 +293,18 @@ func (w *Will) send(m *Message) {
 
 // published calls the observers.
 func (w *Will) published(m *Message) {
-	w.observePublished(m)
-	if len(w.b.hooks.Published) > 0 {
-		w.mu.Lock()
-		client := w.client
-		w.mu.Unlock()
-		w.b.published(client, m, true)
+	client := w.clientInfo()
+	for _, observe := range w.b.hooks.WillPublished {
+		w.b.guard.Call(func() { observe(client, *m) })
 	}
+	w.b.published(client, m, true)
+}
+
+// clientInfo returns the client, whose Principal a re-authentication may change.
+func (w *Will) clientInfo() ClientInfo {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.client
 }
 
 // intercept calls the interceptors, which may change m. After nil, the will is published.
@@ -325,6 +322,7 @@ func (w *Will) intercept(m *Message, client ClientInfo) error {
 	if err != nil {
 		return err
 	}
+	own.User = m.User
 	*m = own
 	if m.QoS > 2 {
 		return errors.New("an interceptor has set a QoS above 2")
@@ -355,6 +353,7 @@ func EncodeWill(w *Will, expiry uint32) []byte {
 	}
 	if w.client.Principal != nil {
 		stored.Principal = w.client.Principal.StoredName()
+		stored.IsUser = m.User != ""
 	}
 	return stored.Encode()
 }
@@ -370,7 +369,7 @@ var errWillInDoubt = errors.New("no CONNACK is sent, because other nodes may pub
 // WithWillInDoubt marks the error of a CONNECT that must not be answered.
 func WithWillInDoubt(err error) error { return fmt.Errorf("%w; %w", err, errWillInDoubt) }
 
-// RestoreWill returns the will of a client whose node failed. Its delay has not begun.
+// RestoreWill returns the will of a client whose node failed. Its delay has not started.
 func (b *Broker) RestoreWill(clientID string, epoch uint64, encoded []byte, disconnectedAt int64,
 ) (*Will, error) {
 	stored, err := sessionkv.DecodeWill(encoded)
@@ -381,6 +380,9 @@ func (b *Broker) RestoreWill(clientID string, epoch uint64, encoded []byte, disc
 	w := &Will{
 		b: b, client: ClientInfo{ClientID: clientID, Principal: principal},
 		message: *willMessage(clientID, &stored.Will), delay: stored.Delay, epoch: epoch,
+	}
+	if stored.IsUser {
+		w.message.User = principal.Name
 	}
 	if disconnectedAt != 0 { // the delay began when the client disconnected [MQTT-3.1.3-9]
 		w.elapsed = max(0, b.Now().Sub(time.Unix(disconnectedAt, 0)))
@@ -397,17 +399,17 @@ func (w *Will) ClientID() string { return w.client.ClientID }
 // Claimed records the epoch of the claim with which the cluster has got the will.
 func (w *Will) Claimed(epoch uint64) { w.epoch = epoch }
 
-// Backdate counts the delay from the disconnection of the client, if its session says that this
-// was before began [MQTT-3.1.3-9].
+// Backdate counts the delay from the disconnection of the client, if its session says that this was
+// before began [MQTT-3.1.3-9].
 func (w *Will) Backdate(began time.Time) {
 	s := w.b.sessions.Peek(w.client.ClientID)
 	if s == nil {
 		return
 	}
-	s.mu.Lock()
+	s.lock()
 	since := time.Unix(0, s.disconnectedAt)
 	hasLeft := s.conn == nil && s.disconnectedAt != 0
-	s.mu.Unlock()
+	s.unlock()
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if hasLeft && since.Before(began) && w.timer != nil && w.timer.Stop() {

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/ack"
-	"github.com/shoalmq/shoal/internal/broker/phase"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
 	"github.com/shoalmq/shoal/internal/store/sessionkv"
@@ -17,7 +16,7 @@ import (
 )
 
 // A broker without a cluster stores each will in its Storage, from the CONNECT until the will is
-// published or cancelled, also if the session ends with the connection. A crash of the broker ends
+// published or cancelled, even if the session ends with the connection. A crash of the broker ends
 // all connections. So after the restart the wills are published, after their delay, unless the
 // clients reconnect before. A will is removed from the store after it was published. If the broker
 // crashes in between, the will is published again, with the same message ID. So the sessions that
@@ -50,13 +49,13 @@ type storedWills struct {
 	closed  bool
 	pending map[string]*pendingWills // by ClientID
 	refused map[string][]*Will       // by ClientID; they are published again after a pause
-	// imported are the wills of a backup whose delays have not begun.
+	// imported are the wills of a backup whose delays have not started.
 	imported []*Will
 	// unfinished has the numbers of the stored wills that sessions may have got already.
 	unfinished sync.Map
-	// delayed has each *Will whose delay has begun, stored or not, so that Revoke finds it.
+	// delayed has each *Will whose delay has started, stored or not, so that Revoke finds it.
 	delayed sync.Map
-	// byKey has each stored *Will by its key. It is nil unless the keeper may write them again.
+	// byKey has each stored *Will by its key. It is nil unless the store may be rewritten.
 	byKey *sync.Map
 }
 
@@ -157,14 +156,11 @@ func (w *Will) publishAfter(d time.Duration, publish func()) {
 func (wills *storedWills) stop() {
 	wills.mu.Lock()
 	wills.closed = true
-	var list []*Will
-	for w := range wills.due {
-		list = append(list, w)
-	}
+	list := slices.Collect(maps.Keys(wills.due))
 	wills.due = nil
 	wills.mu.Unlock()
 	for _, w := range list {
-		w.Stop()
+		w.Cancel()
 	}
 }
 
@@ -255,10 +251,10 @@ func (b *Broker) restoreWills(ctx context.Context) error {
 // restoreWill attaches a will to its restored session until it is due. It returns false if the
 // will is due now, or the session has ended.
 func (s *Session) restoreWill(w *Will, due time.Time) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.lock()
+	defer s.unlock()
 	left := due.Sub(s.b.Now())
-	if s.phase == phase.Ended || left <= 0 {
+	if s.phase == PhaseEnded || left <= 0 {
 		return false
 	}
 	s.will = w

@@ -11,13 +11,14 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/limits"
+	"github.com/shoalmq/shoal/internal/state/naming"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
 
-// A Subscription with a Name connects to its session like a client: it waits until this node may
-// have the session (election.go), sends CONNECT, unsubscribes from filters that are no longer
-// wanted, and subscribes.
+// A durable subscription connects to its session like a client: it waits until this node may have
+// the session (election.go), sends CONNECT, unsubscribes from filters that are no longer wanted,
+// and subscribes.
 
 // subscribeRetry is the pause after a refusal that may be temporary.
 const subscribeRetry = 200 * time.Millisecond
@@ -35,17 +36,32 @@ type Options struct {
 	OwnLimits *limits.Client
 	// IsDeclared marks a subscription that runs as long as its node; see engine.DeclaredExpiry.
 	IsDeclared bool
-	// Idle makes a subscription that takes no messages. It only creates or fetches the session.
-	Idle bool
 	// KeepsFilters keeps the filters that the session has, until SetFilters is called.
 	KeepsFilters bool
 	// Hold is released as soon as the session gets the messages of the filters. It may be nil.
 	Hold *Hold
 	// Bridge is the name of the bridge whose leftover sessions are emptied, or ""; see leftover.go.
 	Bridge string
+	// Idle makes a subscription that takes no messages. It only holds the session.
+	Idle bool
+	// Settings are those of a bridge's queue, and Further are its other queues; see queues.go.
+	Settings naming.QueueSettings
+	Further  []Queue
 }
 
-// Subscribe begins a subscription with a Name. id is the ClientID.
+// Claim creates a system session or brings it to this node, and gives it filters. That takes the
+// steps of a CONNECT, which are what the other nodes and the store know. No message is delivered,
+// and the session has no connection afterwards.
+func Claim(ctx context.Context, b *engine.Broker, id string, filters []string, opts Options) error {
+	opts.Idle, opts.RetainHandling = true, 2
+	s, err := Subscribe(ctx, b, id, filters, opts)
+	if err == nil {
+		s.close(false)
+	}
+	return err
+}
+
+// Subscribe starts a durable subscription. id is the ClientID.
 func Subscribe(ctx context.Context, b *engine.Broker, id string, filters []string, opts Options,
 ) (*Subscription, error) {
 	if err := opts.Complete(); err != nil {
@@ -64,8 +80,9 @@ func Subscribe(ctx context.Context, b *engine.Broker, id string, filters []strin
 			"that subscription first", opts.Name)
 	}
 	opts.Hold.Begin()
+	isReady := func() bool { return hasAllFilters(b, id, filters, &opts) }
 	for {
-		follows, err := awaitElection(ctx, b, id, filters, opts.Hold)
+		follows, err := awaitElection(ctx, b, id, isReady, opts.Hold)
 		if err != nil {
 			b.ReservedIDs().Release(id)
 			return nil, err
@@ -114,7 +131,7 @@ func isTemporary(err error) bool {
 	return errors.Is(err, errs.ErrTakenOver) || errors.Is(err, errs.ErrNotServing)
 }
 
-// connect begins the connection. After an error it has ended, and the name is still taken.
+// connect starts the connection. After an error it has ended, and the name is still taken.
 func (s *Subscription) connect(ctx context.Context, filters []string) error {
 	s.nc, s.c = s.b.ServeLocal(s)
 	s.b.Sessions().AddLocal(s)
@@ -156,6 +173,9 @@ func (s *Subscription) open(ctx context.Context, filters []string) error {
 	if s.opts.KeepsFilters {
 		return s.addFilters(ctx, filters)
 	}
+	if s.isMain() {
+		return s.openQueues(ctx, filters)
+	}
 	return s.SetFilters(ctx, filters)
 }
 
@@ -173,9 +193,8 @@ func (s *Subscription) addFilters(ctx context.Context, filters []string) error {
 // SetFilters subscribes to filters, and unsubscribes from all others. After an error the
 // Subscription must be closed, because the answer may still come.
 func (s *Subscription) SetFilters(ctx context.Context, filters []string) error {
-	wanted := slices.Clone(filters)
-	slices.Sort(wanted)
-	wanted = slices.Compact(wanted)
+	filters = append(s.opts.Settings.Filters(), filters...) // the exceptions precede their filters
+	wanted := sortedSet(filters)
 	if before := s.filters.Load(); before != nil {
 		filters = without(wanted, *before)
 	}
@@ -187,8 +206,15 @@ func (s *Subscription) SetFilters(ctx context.Context, filters []string) error {
 	if err := s.addFilters(ctx, filters); err != nil {
 		return err
 	}
-	return s.unsubscribe(ctx, without(s.c.Filters(), wanted))
+	// A filter ends before its exceptions, because it would get their topics meanwhile.
+	old := without(s.c.Filters(), wanted)
+	settings := slices.DeleteFunc(slices.Clone(old), func(f string) bool {
+		return !naming.IsQueueSetting(f)
+	})
+	return s.unsubscribe(ctx, append(without(old, settings), settings...))
 }
+
+func sortedSet(list []string) []string { return slices.Compact(slices.Sorted(slices.Values(list))) }
 
 // ChangeFilters is SetFilters for a caller that knows the difference. A later SetFilters subscribes
 // to all of its filters again.
@@ -320,9 +346,7 @@ func (s *Subscription) read() {
 			err = rd.Fill()
 		}
 		if err != nil {
-			s.end(why)
-			_ = s.nc.Close()
-			return
+			break
 		}
 		if !ok {
 			continue
@@ -330,9 +354,7 @@ func (s *Subscription) read() {
 		p := packets.New(h.Type)
 		if err := p.Decode(h, body, packets.V5); err != nil {
 			why = err
-			s.end(why)
-			_ = s.nc.Close()
-			return
+			break
 		}
 		switch p := p.(type) {
 		case *packets.Disconnect:
@@ -345,6 +367,11 @@ func (s *Subscription) read() {
 			default:
 			}
 		}
+	}
+	s.end(why)
+	_ = s.nc.Close()
+	for _, further := range s.Further() {
+		further.close(false)
 	}
 }
 

@@ -13,8 +13,8 @@ import (
 // Handler there has returned nil. The other nodes store nothing. So a node that never comes back
 // leaves no queue behind, and a new node helps with the backlog at once.
 //
-// Each call of a Handler gets a batch, which has one message unless the program has asked for more.
-// One goroutine reads the messages, and forms the batches (lanes.go). Each batch then has a
+// Each call of a Handler gets a batch, which has one message unless the application has asked for
+// more. One goroutine reads the messages, and forms the batches (lanes.go). Each batch then has a
 // goroutine, which gives it to a node (dispatch_pool.go) until it is handled.
 
 const (

@@ -41,7 +41,7 @@ type retry struct {
 }
 
 // deliver gives a batch to a node that was acquired, and after a failure to the next node that the
-// pool names. It returns when each message is handled or set aside, or ctx has ended.
+// pool names. It returns when each message is handled or dead-lettered, or ctx has ended.
 func (r *dispatchRun) deliver(ctx, calls context.Context, node *poolNode, items []*Item) {
 	t := retry{run: r}
 	for p := (part{items: items}); node != nil; node = r.pool.acquire(ctx) {

@@ -26,7 +26,7 @@ const (
 	// electionInterval is the time between two checks.
 	electionInterval = 250 * time.Millisecond
 	// electionTimeout is how long the others wait while the Subscription on the session's owner is
-	// not connected, since the program there may be restarting.
+	// not connected, since the application there may be restarting.
 	electionTimeout = 10 * time.Second
 )
 
@@ -41,10 +41,11 @@ const (
 // awaitElection returns when this node may connect to the session id, with the epoch of the last
 // claim that it knew then. Meanwhile it releases hold, if the session gets its messages without
 // this node: it has the filters already, or another node has subscribed with those of its version.
-func awaitElection(ctx context.Context, b *engine.Broker, id string, filters []string, hold *Hold,
+func awaitElection(ctx context.Context, b *engine.Broker, id string, hasFilters func() bool,
+	hold *Hold,
 ) (follows uint64, err error) {
 	if b.Cluster() == nil {
-		if hasLocalFilters(b, id, filters) {
+		if hold != nil && hasFilters() {
 			hold.Release()
 		}
 		return 0, nil
@@ -57,7 +58,7 @@ func awaitElection(ctx context.Context, b *engine.Broker, id string, filters []s
 		if err := b.Cluster().AwaitServing(ctx); err != nil {
 			return 0, err
 		}
-		if hasRoutedFilters(b.Cluster().State(), id, filters) {
+		if hold != nil && hasFilters() {
 			hold.Release()
 		}
 		node, epoch := locateSession(b.Cluster().Member, id)
@@ -178,9 +179,9 @@ func CountFilters(b *engine.Broker, id string) int {
 // resubscribePause is the time between two attempts of WhileSubscribed.
 const resubscribePause = time.Second
 
-// WhileSubscribed calls fn whenever this node has a subscription with a Name. The context of fn
-// ends with the subscription. It returns nil when ctx has ended, or an error that does not come
-// from the state of the cluster.
+// WhileSubscribed calls fn whenever this node has a durable subscription. The context of fn ends
+// with the subscription. It returns nil when ctx has ended, or an error that does not come from the
+// state of the cluster.
 func WhileSubscribed(ctx context.Context, b *engine.Broker, filters []string, o Options,
 	fn func(context.Context, *Subscription) error,
 ) error {

@@ -7,6 +7,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/state/record"
+	core "github.com/shoalmq/shoal/internal/state/session"
 )
 
 // A bridge sends a message to another one by publishing an envelope to the inbox of that bridge,
@@ -19,6 +20,26 @@ type Stamp struct {
 	Arrived int64
 }
 
+// StampOf returns the Stamp with which the application gets a stored message.
+func StampOf(m *core.Message) Stamp {
+	s := Stamp{ID: m.ID, Arrived: m.ArrivedAt()}
+	if m.Properties != nil {
+		s.useKey(new(engine.MessageOf(m, 0)))
+	}
+	return s
+}
+
+// useKey replaces the broker's own ID if the publisher has named the message with a key.
+func (s *Stamp) useKey(m *engine.Message) {
+	k := core.Keyed{
+		Publisher: m.Publisher, User: m.User, TopicName: m.TopicName, Payload: m.Payload,
+		UserProperties: m.Properties.UserProperties,
+	}
+	if id, hasKey := k.ID(); hasKey {
+		s.ID = id
+	}
+}
+
 // Derive returns the Stamp of a message that is made from this one. The same key gives the same ID.
 func (s Stamp) Derive(key string) Stamp {
 	h := fnv.New64a()
@@ -27,12 +48,29 @@ func (s Stamp) Derive(key string) Stamp {
 	return s
 }
 
+// The flags of an envelope.
+const (
+	envelopeRetain = 1 << iota
+	envelopeUser   // since format level 11
+)
+
 // Wrap returns the envelope with m for the topic inbox.
 func Wrap(m engine.Message, s Stamp, inbox string) engine.Message {
 	b := slices.Grow(record.New(), 48+len(m.TopicName)+len(m.Publisher)+len(m.Payload))
 	b = codec.AppendUint(codec.AppendUint(b, s.ID.Origin), s.ID.Number)
-	b = codec.AppendBool(codec.AppendUint(b, uint64(s.Arrived)), m.Retain)
+	var flags byte
+	if m.Retain {
+		flags |= envelopeRetain
+	}
+	if m.User != "" {
+		flags |= envelopeUser
+	}
+	b = append(codec.AppendUint(b, uint64(s.Arrived)), flags)
 	b = codec.AppendString(codec.AppendString(b, m.TopicName), m.Publisher)
+	if m.User != "" {
+		b = codec.AppendString(b, m.User)
+	}
+	m.User = ""
 	m.TopicName = inbox
 	m.Payload = append(b, m.Payload...)
 	m.Retain = false
@@ -46,9 +84,13 @@ func unwrap(m *engine.Message, d *Delivery) bool {
 		return false
 	}
 	d.Stamp = Stamp{ID: engine.MsgID{Origin: r.Uint(), Number: r.Uint()}, Arrived: int64(r.Uint())}
-	m.Retain = r.Bool()
+	flags := r.Byte()
+	m.Retain = flags&envelopeRetain != 0
 	m.TopicName = r.String()
 	m.Publisher = r.String()
+	if flags&envelopeUser != 0 {
+		m.User = r.String()
+	}
 	m.Payload = r.Rest()
 	d.Forwarded = true
 	return r.Err() == nil

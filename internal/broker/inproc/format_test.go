@@ -55,6 +55,17 @@ func TestFormat(t *testing.T) {
 			require.Equal(t, stamp, items[i].Delivery.Stamp)
 		}
 
+		m1.User = "user"
+		request, err := encodeJob([]*Item{{Message: m1, Delivery: Delivery{Stamp: stamp}}, item})
+		require.NoError(t, err)
+		items, err := decodeJob(f.Bytes("request with a user", request))
+		require.NoError(t, err)
+		require.Equal(t, []any{m1, item.Message}, []any{items[0].Message, items[1].Message})
+		m2 = Wrap(m1, stamp, "inbox")
+		m2.Payload = f.Bytes("envelope with a user", m2.Payload)
+		require.True(t, unwrap(&m2, d))
+		require.Equal(t, m1, m2)
+
 		refused := &Item{Delivery: Delivery{Source: new(remoteSource)}}
 		aside := new(Item)
 		answer := codec.AppendBytes([]byte{answerEach}, []byte{answerRefused})

@@ -13,7 +13,7 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// Gate holds clients and publishers back until each consumer of the program has subscribed. A
+// Gate holds clients and publishers back until each consumer of the application has subscribed. A
 // consumer is a shoal.WithSubscription, a bridge, or the message rules. A message that was
 // acknowledged before that would reach no session of the consumer, and nobody would count it.
 //
@@ -40,7 +40,7 @@ type Hold struct {
 }
 
 // Patience is how long a Gate waits for Hold.Begin. A bridge that only publishes never subscribes,
-// and a program need not run the rules that it has created.
+// and an application need not run the rules that it has created.
 const Patience = 2 * time.Second
 
 // Add closes the Gate until the Hold is released.
@@ -56,7 +56,7 @@ func (g *Gate) Add(name, clientID string) *Hold {
 	return h
 }
 
-// Start is called when the consumers begin to run.
+// Start is called when the consumers start to run.
 func (g *Gate) Start() {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -1,10 +1,6 @@
 package inproc
 
-import (
-	"time"
-
-	"github.com/shoalmq/shoal/internal/broker/handling"
-)
+import "time"
 
 // maxBatchBytes limits a batch of several messages, because other traffic waits behind a batch that
 // goes to another node.
@@ -14,7 +10,7 @@ const maxBatchBytes = 4 << 20
 // batch at a time, from take until release. That keeps the order for each key, whichever node gets
 // the batch, and however often the batch fails. Only one goroutine may use lanes.
 type lanes struct {
-	opts *handling.Options
+	opts *HandlerOptions
 	// unordered lets batches of the same key run at the same time.
 	unordered bool
 
@@ -42,17 +38,17 @@ type batch struct {
 	lanes chain[lane, *lane] // which the batch keeps busy
 }
 
-func newLanes(opts *handling.Options, spread bool) *lanes {
-	unordered := spread && opts.Key == handling.NoKey
+func newLanes(opts *HandlerOptions, spread bool) *lanes {
+	unordered := spread && opts.Key == NoKey
 	return &lanes{opts: opts, unordered: unordered, byKey: make(map[string]*lane)}
 }
 
 // hasRoom reports whether another message is of use. Without keys, only the next batch is.
 func (ls *lanes) hasRoom() bool {
 	switch {
-	case ls.bytes >= handling.WindowBytes:
+	case ls.bytes >= WindowBytes:
 		return false
-	case ls.opts.Key == handling.NoKey:
+	case ls.opts.Key == NoKey:
 		return ls.waiting < ls.opts.BatchSize && (ls.opts.BatchSize > 1 || len(ls.byKey) == 0)
 	}
 	return ls.waiting < ls.opts.Window()
@@ -60,9 +56,9 @@ func (ls *lanes) hasRoom() bool {
 
 func (ls *lanes) keyOf(it *Item) string {
 	switch ls.opts.Key {
-	case handling.ByTopic:
+	case ByTopic:
 		return it.Message.TopicName
-	case handling.ByPublisher:
+	case ByPublisher:
 		return it.Message.Publisher
 	}
 	return ""

@@ -7,8 +7,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/engine"
-	"github.com/shoalmq/shoal/internal/broker/ownqueue"
-	"github.com/shoalmq/shoal/internal/broker/reserved"
+	"github.com/shoalmq/shoal/internal/state/naming"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -22,14 +21,14 @@ const (
 	// bridge that stands by takes its session sooner. Until then, both sessions get each message.
 	leftoverInterval = time.Second
 	// leftoverPause is the time between two searches while the bridge has no other session, and
-	// none begins. A node that catches up by a snapshot is not told of the claims in it.
+	// none starts. A node that catches up by a snapshot is not told of the claims in it.
 	leftoverPause = 5 * time.Minute
 	// leftoverBuffer limits the messages of such a session that the bridge has not acknowledged.
 	leftoverBuffer = 1024
 )
 
 // BridgeID returns the ClientID of a bridge that is not spread.
-func BridgeID(bridge string) string { return ownqueue.BridgePrefix + bridge }
+func BridgeID(bridge string) string { return naming.QueueID(bridge, "") }
 
 // SpreadID returns the ClientID of a spread bridge on a node.
 func SpreadID(bridge, node string) string { return BridgeID(bridge) + "@" + node }
@@ -37,7 +36,7 @@ func SpreadID(bridge, node string) string { return BridgeID(bridge) + "@" + node
 // startDraining makes Next return the messages of the bridge's leftover sessions too, until the
 // connection ends.
 func (s *Subscription) startDraining() {
-	if s.opts.Bridge == "" {
+	if s.opts.Bridge == "" || naming.QueueOf(s.id) != "" {
 		return
 	}
 	ctx, cancel := context.WithCancel(s.b.Life())
@@ -45,7 +44,10 @@ func (s *Subscription) startDraining() {
 		<-s.ended
 		cancel()
 	})
-	s.draining.Go(func() { s.drainLeftovers(ctx) })
+	s.draining.Go(func() {
+		s.drainRetired(ctx)
+		s.drainLeftovers(ctx)
+	})
 }
 
 func (s *Subscription) drainLeftovers(ctx context.Context) {
@@ -69,8 +71,8 @@ func (s *Subscription) drainLeftovers(ctx context.Context) {
 }
 
 // watchSessions calls search each leftoverInterval, as long as that finds something. Otherwise it
-// waits until a session begins.
-func watchSessions(ctx context.Context, ids *reserved.IDs, search func() (found bool)) {
+// waits until a session starts.
+func watchSessions(ctx context.Context, ids *engine.SystemIDs, search func() (found bool)) {
 	for {
 		began := ids.NextSession()
 		if !syncx.Sleep(ctx, leftoverInterval) {
@@ -90,8 +92,11 @@ func watchSessions(ctx context.Context, ids *reserved.IDs, search func() (found 
 // siblings returns the other sessions of the bridge. A spread bridge runs on all nodes, so each
 // node takes only its own sessions.
 func (s *Subscription) siblings() []string {
-	ids := s.b.OwnSessions(ownqueue.Bridge, s.opts.Bridge)
-	ids = slices.DeleteFunc(ids, func(id string) bool { return id == s.id })
+	ids := s.b.SystemSessions(naming.KindBridge, s.opts.Bridge)
+	ids = slices.DeleteFunc(ids, func(id string) bool {
+		isWanted := func(q Queue) bool { return q.Name == naming.QueueOf(id) }
+		return id == s.id || slices.ContainsFunc(s.opts.Further, isWanted)
+	})
 	cl := s.b.Cluster()
 	if cl == nil || s.id != BridgeID(s.opts.Bridge) {
 		return ids
@@ -130,6 +135,7 @@ func (s *Subscription) drain(ctx context.Context, id string, epoch uint64) {
 	}
 	o := s.opts
 	o.Buffer = min(o.Buffer, leftoverBuffer)
+	o.Settings, o.Further = naming.QueueSettings{}, nil
 	left := newSubscription(s.b, id, epoch, o)
 	left.isLeftover = true
 	if err := left.connect(ctx, nil); err != nil {

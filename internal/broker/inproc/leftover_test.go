@@ -8,12 +8,12 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/shoalmq/shoal/internal/broker/reserved"
+	"github.com/shoalmq/shoal/internal/broker/engine"
 )
 
 func TestBridgeSearchesOnlyWhileItHasOtherSessions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var ids reserved.IDs
+		var ids engine.SystemIDs
 		var searches atomic.Int32
 		var exists atomic.Bool
 		go watchSessions(t.Context(), &ids, func() bool {
@@ -21,8 +21,7 @@ func TestBridgeSearchesOnlyWhileItHasOtherSessions(t *testing.T) {
 			return exists.Load()
 		})
 		searchesIn := func(d time.Duration) int {
-			time.Sleep(d)
-			synctest.Wait()
+			synctest.Sleep(d)
 			return int(searches.Swap(0))
 		}
 		require.Equal(t, 1, searchesIn(time.Minute))

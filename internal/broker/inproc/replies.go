@@ -38,9 +38,8 @@ type listener struct {
 	ctx        context.Context
 	stop       context.CancelFunc
 
-	// These are guarded by Replies.mu. waiting has the requests by Expected.Correlation, the oldest
-	// first. A slice is replaced, never changed, when a request leaves.
-	waiting map[string][]*request
+	// These are guarded by Replies.mu.
+	waiting openRequests
 	idle    *time.Timer
 }
 
@@ -52,10 +51,12 @@ type Expected struct {
 	// empty, Matches is called for each message.
 	Correlation []byte
 	Matches     func(*engine.Message) bool
+	Topic       string // of the request; see openRequests
 }
 
 type request struct {
-	key     string // in listener.waiting
+	keys    []requestKey // in listener.waiting
+	hasLeft bool         // guarded by Replies.mu
 	matches func(*engine.Message) bool
 	reply   chan engine.Message // has room for the one reply; closed if matches has panicked
 	open    atomic.Bool         // it is being sent or has been, and has no reply yet
@@ -65,9 +66,7 @@ type request struct {
 // true and that no earlier request takes.
 func (r *Replies) Await(ctx context.Context, b *engine.Broker, e *Expected, send func() error,
 ) (engine.Message, error) {
-	q := &request{
-		key: string(e.Correlation), matches: e.Matches, reply: make(chan engine.Message, 1),
-	}
+	q := &request{keys: keysOf(e), matches: e.Matches, reply: make(chan engine.Message, 1)}
 	l := r.join(b, e.Filters, q)
 	defer r.leave(l, q, e.Again)
 	select {
@@ -102,11 +101,12 @@ func (r *Replies) join(b *engine.Broker, filters []string, q *request) *listener
 	l := r.listeners[key]
 	if l == nil {
 		l = &listener{key: key, subscribed: make(chan struct{}), ended: make(chan struct{})}
-		l.waiting = make(map[string][]*request)
+		l.waiting = make(openRequests)
 		l.ctx, l.stop = context.WithCancel(b.Life())
 		if err := b.Spawn(func(context.Context) { r.listen(b, l, filters) }); err != nil {
 			l.err = err
 			close(l.ended)
+			l.waiting.add(q)
 			return l
 		}
 		if r.listeners == nil {
@@ -114,7 +114,7 @@ func (r *Replies) join(b *engine.Broker, filters []string, q *request) *listener
 		}
 		r.listeners[key] = l
 	}
-	l.waiting[q.key] = append(l.waiting[q.key], q)
+	l.waiting.add(q)
 	return l
 }
 
@@ -124,16 +124,7 @@ func (r *Replies) leave(l *listener, q *request, again bool) {
 	q.open.Store(false)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	list := l.waiting[q.key]
-	switch i := slices.Index(list, q); {
-	case i < 0:
-	case len(list) == 1:
-		delete(l.waiting, q.key)
-	case i == 0:
-		l.waiting[q.key] = list[1:]
-	default:
-		l.waiting[q.key] = slices.Concat(list[:i], list[i+1:])
-	}
+	l.waiting.remove(q)
 	switch {
 	case len(l.waiting) > 0:
 	case !again || len(r.listeners) > maxKept || r.listeners[l.key] != l:
@@ -192,11 +183,16 @@ func (r *Replies) read(b *engine.Broker, l *listener, filters []string) error {
 			return err
 		}
 		r.mu.Lock()
-		correlated, others := l.waiting[string(m.Properties.CorrelationData)], l.waiting[""]
+		candidates := l.waiting.candidatesFor(&m)
 		r.mu.Unlock()
 		takes := func(q *request) bool { return q.takes(b, &m) }
-		if !slices.ContainsFunc(correlated, takes) && len(m.Properties.CorrelationData) > 0 {
-			_ = slices.ContainsFunc(others, takes)
+		for _, list := range candidates {
+			if i := slices.IndexFunc(list, takes); i >= 0 {
+				r.mu.Lock()
+				l.waiting.remove(list[i]) // at once, so that the next reply need not pass it
+				r.mu.Unlock()
+				break
+			}
 		}
 	}
 }

@@ -18,9 +18,9 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// Subscription is a subscription of the program that has a Name. It is the client of a persistent
-// session whose ClientID is reserved for the broker. It gets messages by Take, and all other
-// packets over a connection in memory (see conn.go).
+// Subscription is a subscription of the application that has a Name. It is the client of a
+// persistent session whose ClientID is reserved for the broker. It gets messages by Take, and all
+// other packets over a connection in memory (see conn.go).
 //
 // A Subscription has only one connection. When that ends, it gets no more messages, and
 // unacknowledged ones go to the next Subscription with the same Name, here or on another node.
@@ -34,6 +34,9 @@ type Subscription struct {
 
 	isLeftover bool           // another Subscription empties this one; see leftover.go
 	draining   sync.WaitGroup // of the goroutine that empties other sessions
+
+	main    atomic.Pointer[Subscription] // nil unless this is a further queue; see queues.go
+	retired []string                     // the names of the queues that are emptied first
 
 	nc net.Conn     // the client's end of the connection
 	c  *engine.Conn // the broker's
@@ -54,9 +57,13 @@ type Subscription struct {
 	err     error              // the error that Next returns after the end
 	signal  chan struct{}
 	wanted  int // see signalAfter
+	asking  int // the calls of Next that wait; see mayTake
+
+	further   []*Subscription // only appended to
+	isResumed bool            // see resume
 }
 
-// Delivery is a message that waits for the program's acknowledgement.
+// Delivery is a message that waits for the application's acknowledgement.
 type Delivery struct {
 	Stamp
 	Forwarded bool // the message has come in an envelope
@@ -85,7 +92,7 @@ func Finished(stamp Stamp) *Delivery {
 
 // Source has a message that is not in the session.
 type Source interface {
-	// Finished is called when the program has acknowledged or refused it. It must not block.
+	// Finished is called when the application has acknowledged or refused it. It must not block.
 	Finished(refused bool)
 }
 
@@ -112,9 +119,25 @@ func (s *Subscription) Room(e *core.Entry) bool {
 	room := s.bytes == 0 || s.bytes+e.Msg.Cost() <= s.opts.BufferBytes
 	if e.QoS == 0 {
 		room = room && s.queue.len < s.opts.Buffer
+	} else if !s.mayTake() { // also after the end, when the message would count as sent
+		return false
 	}
 	s.stalled = s.stalled || !room
 	return room || s.err != nil
+}
+
+// mayTake reports whether the session may hand over a queued message. It can neither drop nor
+// replace the message after that, so a queue that is meant to do so hands over only what Next is
+// waiting for. The caller holds s.mu.
+func (s *Subscription) mayTake() bool {
+	return (s.isResumed || !s.isMain()) && (s.asking > s.queue.len || !s.opts.Settings.Discards())
+}
+
+// addAsking counts a call of Next that starts or stops to wait.
+func (s *Subscription) addAsking(n int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.asking += n
 }
 
 // Take implements session.Taker.
@@ -122,6 +145,9 @@ func (s *Subscription) Take(e *core.Entry, _ bool, now int64) {
 	it := &Item{Message: engine.MessageOf(e.Msg, now), expires: e.Msg.Expires}
 	m, d := &it.Message, &it.Delivery
 	m.QoS = e.QoS
+	if s.opts.Bridge != "" {
+		m.QoS = s.b.QoSForBridge(e)
+	}
 	m.Retain = e.Retain
 	m.Properties.SubscriptionIdentifiers = e.SubIDs
 	cost := e.Msg.Cost()
@@ -158,6 +184,11 @@ func (s *Subscription) wake() {
 
 // Next waits for the next message. The delivery is nil without AcknowledgeByHand.
 func (s *Subscription) Next(ctx context.Context) (engine.Message, *Delivery, error) {
+	if s.opts.Settings.Discards() {
+		s.addAsking(1)
+		defer s.addAsking(-1)
+		s.c.SendMore()
+	}
 	for {
 		if err := s.awaitServing(ctx); err != nil {
 			return engine.Message{}, nil, err
@@ -231,7 +262,7 @@ func (s *Subscription) dropIfExpired(it *Item) bool {
 	return true
 }
 
-// poll returns the next message for the program, or nil if none waits.
+// poll returns the next message for the application, or nil if none waits.
 func (s *Subscription) poll() (*Item, error) {
 	for {
 		it, err := s.pop()
@@ -244,7 +275,10 @@ func (s *Subscription) poll() (*Item, error) {
 		case m.TopicName == s.opts.Inbox && !unwrap(m, d):
 			d.Finish(packets.PayloadFormatInvalid)
 		default:
-			if m.QoS == 0 || !s.opts.AcknowledgeByHand {
+			if !d.Forwarded { // here and not in Take, which runs under the lock of the session
+				d.useKey(m)
+			}
+			if d.qos == 0 || !s.opts.AcknowledgeByHand {
 				d.Finish(packets.Success)
 			}
 			return it, nil
@@ -264,22 +298,27 @@ func (s *Subscription) pop() (*Item, error) {
 	return nil, s.err
 }
 
-// IsFrom reports whether the message has come from a subscription.
-func (d *Delivery) IsFrom(s *Subscription) bool { return d.sub == s }
+// IsFrom reports whether the message has come from a subscription, or from its further queues.
+func (d *Delivery) IsFrom(s *Subscription) bool { return d.sub != nil && d.sub.mainOrSelf() == s }
 
-// Acknowledge finishes a delivery for the program, as soon as nothing holds it.
+// IsQueued reports whether the message is kept until it is acknowledged.
+func (d *Delivery) IsQueued() bool { return d.qos > 0 || d.Source != nil }
+
+// Acknowledge finishes a delivery for the application, as soon as nothing holds
+// it.
 func (d *Delivery) Acknowledge() {
 	if d.answered.Swap(true) {
 		return
 	}
 	if d.sub != nil && !d.held.Load() {
-		d.sub.delivered.Add(1)
-		d.sub.deliveredAt.Store(d.sub.b.Nano())
+		s := d.sub.mainOrSelf()
+		s.delivered.Add(1)
+		s.deliveredAt.Store(s.b.Nano())
 	}
 	d.Release()
 }
 
-// Refuse finishes a delivery that the program cannot handle.
+// Refuse finishes a delivery that the application cannot handle.
 func (d *Delivery) Refuse() {
 	if !d.answered.Swap(true) {
 		d.Finish(packets.ImplementationSpecificError)
@@ -321,18 +360,27 @@ func (d *Delivery) Finish(code packets.ReasonCode) {
 	s.c.Acknowledge(d.qos, d.id, code)
 }
 
-// Fail makes Next return err from now on. The program then closes the subscription.
+// Fail makes Next return err from now on. The application then closes the subscription.
 func (s *Subscription) Fail(err error) { s.end(err) }
 
-// end makes Next return err from now on, unless it already returns another error.
+// end makes Next return err from now on, unless it already returns another error. It does the
+// same for the other queues of a bridge.
 func (s *Subscription) end(err error) {
 	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.err == nil {
+	hasEnded := s.err != nil
+	if !hasEnded {
 		s.err = err
 		s.queue = chain[Item, *Item]{}
 		s.offered = chain[Item, *Item]{}
 		s.wake()
+	}
+	s.mu.Unlock()
+	if hasEnded {
+		return
+	}
+	s.mainOrSelf().end(err)
+	for _, further := range s.Further() {
+		further.end(err)
 	}
 }
 
@@ -393,5 +441,5 @@ func (s *Subscription) HasEnded() bool { return s.endedBy(nil) != nil }
 // DeliveredAt returns when Delivered has last grown, in Unix nanoseconds, or 0.
 func (s *Subscription) DeliveredAt() int64 { return s.deliveredAt.Load() }
 
-// Delivered returns the number of messages that the program has acknowledged without a Hold.
+// Delivered returns the number of messages that the application has acknowledged without a Hold.
 func (s *Subscription) Delivered() uint64 { return s.delivered.Load() }

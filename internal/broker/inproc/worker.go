@@ -14,7 +14,6 @@ import (
 	"github.com/shoalmq/shoal/internal/base/guard"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/engine"
-	"github.com/shoalmq/shoal/internal/broker/handling"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -29,7 +28,7 @@ type Worker struct {
 	b       *engine.Broker
 	name    string             // of the subscription
 	filters filterlist.Matcher // of this node's version of the subscription, without groups
-	opts    handling.Options
+	opts    HandlerOptions
 	handle  Handler
 	jobs    chan *job
 	runs    atomic.Bool // Run has been called
@@ -38,7 +37,7 @@ type Worker struct {
 
 	mu      sync.Mutex
 	running []runningCall // one for each goroutine of Run
-	// abandoned counts the running calls for whose results nobody waits. No call begins meanwhile,
+	// abandoned counts the running calls for whose results nobody waits. No call starts meanwhile,
 	// because it could have the same key, and would pass the abandoned call.
 	abandoned int
 	settled   syncx.Broadcast // when abandoned has fallen
@@ -82,7 +81,7 @@ type job struct {
 }
 
 // NewWorker returns a Worker. Without filters, it takes all messages.
-func NewWorker(b *engine.Broker, name string, filters []string, opts handling.Options,
+func NewWorker(b *engine.Broker, name string, filters []string, opts HandlerOptions,
 	handle Handler,
 ) *Worker {
 	w := &Worker{
@@ -114,7 +113,7 @@ func (w *Worker) wants(it *Item) bool {
 	return w.filters.IsEmpty() || w.filters.Matches(it.Message.TopicName)
 }
 
-// Run takes messages until ctx ends or Shutdown begins. It returns after the running Handlers,
+// Run takes messages until ctx ends or Shutdown starts. It returns after the running Handlers,
 // whose contexts end with ctx.
 func (w *Worker) Run(ctx context.Context) {
 	w.runs.Store(true)

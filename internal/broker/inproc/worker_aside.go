@@ -8,8 +8,8 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/engine"
 )
 
-// A Handler sets a message aside by Delivery.SetAside, or by returning a SetAsideError. That is no
-// failure. The node with the session makes the dead letter, because only it can delay the
+// A Handler dead-letters a message by Delivery.SetAside, or by returning a SetAsideError. That is
+// no failure. The node with the session makes the dead letter, because only it can delay the
 // acknowledgement until the letter is stored, and knows whether the message is a letter that was
 // sent again.
 
@@ -17,7 +17,7 @@ import (
 type SetAsideError struct{ Reason string }
 
 // Error implements error.
-func (e *SetAsideError) Error() string { return "the message is set aside: " + e.Reason }
+func (e *SetAsideError) Error() string { return "the message is dead-lettered: " + e.Reason }
 
 func isSetAside(err error) bool {
 	_, ok := errors.AsType[*SetAsideError](err)
@@ -25,7 +25,7 @@ func isSetAside(err error) bool {
 }
 
 // OnSetAside must be called before Run. A Dispatcher on this node calls keep for each
-// message that a Handler has set aside, and then acknowledges the message.
+// message that a Handler has dead-lettered, and then acknowledges the message.
 func (w *Worker) OnSetAside(keep func(m *engine.Message, d *Delivery, reason string)) {
 	w.keep = keep
 }
@@ -56,7 +56,8 @@ func (w *Worker) setAside(it *Item, reason string) {
 	it.Delivery.Acknowledge()
 }
 
-// answerForSetAside returns the answer to another node for a message that was set aside.
+// answerForSetAside returns the answer to another node for a message that was
+// dead-lettered.
 func (w *Worker) answerForSetAside(reason string) []byte {
 	// The other node shortens the reason further, after it has removed the secrets that it knows.
 	return fmt.Appendf([]byte{answerSetAside}, "%.4096s", redact.For(w.b.Logger().Handler(), reason))

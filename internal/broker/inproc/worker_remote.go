@@ -141,7 +141,11 @@ type remoteSource struct{ refused atomic.Bool }
 
 func (s *remoteSource) Finished(refused bool) { s.refused.Store(refused) }
 
-// encodeJob returns for each message its Stamp and its publisher, followed by its PUBLISH packet.
+// markUser comes before the user of a message in a job. No packet starts with this byte.
+const markUser = 0
+
+// encodeJob returns for each message its Stamp, its publisher, its user if it has one, and its
+// PUBLISH packet.
 func encodeJob(items []*Item) (b []byte, err error) {
 	for _, it := range items {
 		m, d := &it.Message, &it.Delivery
@@ -149,6 +153,9 @@ func encodeJob(items []*Item) (b []byte, err error) {
 		b = codec.AppendUint(b, d.ID.Number)
 		b = codec.AppendUint(b, uint64(d.Arrived))
 		b = codec.AppendString(b, m.Publisher)
+		if m.User != "" {
+			b = codec.AppendString(append(b, markUser), m.User)
+		}
 		p := packets.Publish{
 			TopicName: m.TopicName, Payload: m.Payload, QoS: m.QoS, Retain: m.Retain,
 			Properties: m.Properties,
@@ -172,7 +179,13 @@ func decodeJob(request []byte) (items []*Item, _ error) {
 		it.Delivery.ID.Number = r.Uint()
 		it.Delivery.Arrived = int64(r.Uint())
 		publisher := r.String()
-		rest := bytes.NewReader(r.Rest())
+		var user string
+		encoded := r.Rest()
+		if len(encoded) > 0 && encoded[0] == markUser {
+			r = codec.NewReader(encoded[1:])
+			user, encoded = r.String(), r.Rest()
+		}
+		rest := bytes.NewReader(encoded)
 		packet, err := packets.Read(rest, packets.V5, len(request))
 		p, ok := packet.(*packets.Publish)
 		if err != nil || r.Err() != nil || !ok {
@@ -180,7 +193,7 @@ func decodeJob(request []byte) (items []*Item, _ error) {
 		}
 		it.Message = engine.Message{
 			TopicName: p.TopicName, Payload: p.Payload, QoS: p.QoS, Retain: p.Retain,
-			Properties: p.Properties, Publisher: publisher,
+			Properties: p.Properties, Publisher: publisher, User: user,
 		}
 		items = append(items, it)
 		request = request[len(request)-rest.Len():]

@@ -1,8 +1,9 @@
 // Package lifecycle knows how far a broker has come: new, starting, running, stopping or stopped.
+// It also has the Listeners, which accept connections according to that stage.
 //
 // A broker passes each stage at most once, in that order, and may skip some. Only its owner has
-// the Control. All others get the Stage, which they can read and wait for. No method takes another
-// lock than its own, so a caller may hold any.
+// the Control. All others get the Stage, which they can read and wait for. No method of the two
+// takes another lock than its own, so a caller may hold any.
 package lifecycle
 
 import (
@@ -50,7 +51,7 @@ type Stage struct {
 // Begun returns a channel that is closed when Start has succeeded or failed.
 func (s *Stage) Begun() <-chan struct{} { return s.begun }
 
-// Stopping returns a channel that is closed when the Shutdown of a started broker begins.
+// Stopping returns a channel that is closed when the Shutdown of a started broker starts.
 func (s *Stage) Stopping() <-chan struct{} { return s.stopping }
 
 // Stopped returns a channel that is closed when Shutdown has finished.
@@ -63,8 +64,8 @@ func (s *Stage) HasRun() bool { return s.hasRun.Load() }
 // ErrClosed.
 func (s *Stage) Running() error { return s.now().check() }
 
-// StartingOrRunning is Running, but also returns nil during Start.
-func (s *Stage) StartingOrRunning() error {
+// startingOrRunning is Running, but also returns nil during Start.
+func (s *Stage) startingOrRunning() error {
 	if now := s.now(); now != starting {
 		return now.check()
 	}
@@ -97,7 +98,7 @@ func (s *Stage) awaitStartCall(ctx context.Context) state {
 }
 
 // AwaitRunning is Running, but waits for a Start that is under way or comes in a moment. Each call
-// of the program that needs the stored state or the cluster begins with it.
+// of the application that needs the stored state or the cluster starts with it.
 func (s *Stage) AwaitRunning(ctx context.Context) error {
 	if now := s.awaitStartCall(ctx); now != starting {
 		return now.check()
@@ -171,7 +172,8 @@ func (c Control) NoteFailedStart(reason error) {
 	c.startErr = reason
 }
 
-// BecomeRunning lets the program use the broker, unless Shutdown has begun.
+// BecomeRunning lets the application use the broker, unless Shutdown has
+// started.
 func (c Control) BecomeRunning() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -181,7 +183,7 @@ func (c Control) BecomeRunning() {
 	}
 }
 
-// IfRunning is Running, and calls fn if that is nil. Shutdown does not begin meanwhile.
+// IfRunning is Running, and calls fn if that is nil. Shutdown does not start meanwhile.
 func (c Control) IfRunning(fn func()) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()

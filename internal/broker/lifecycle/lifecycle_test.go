@@ -14,10 +14,10 @@ import (
 
 func TestStagesFollowEachOther(t *testing.T) {
 	c, ctx, failure := New(), t.Context(), errors.New("the disk fails")
-	require.ErrorIs(t, c.StartingOrRunning(), errs.ErrNotStarted)
+	require.ErrorIs(t, c.startingOrRunning(), errs.ErrNotStarted)
 	require.NoError(t, c.Start(ctx, 0, func() {}, func(context.Context) error {
 		defer c.BecomeRunning()
-		return c.StartingOrRunning()
+		return c.startingOrRunning()
 	}, nil))
 	require.NoError(t, c.AwaitRunning(ctx))
 	require.ErrorIs(t, c.Start(ctx, 0, nil, nil, nil), errs.ErrStarted)

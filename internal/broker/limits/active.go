@@ -125,7 +125,7 @@ func (s *Set) activate(l Limits) *Active {
 
 // cleanLimits returns the limits for a session that ends with its connection, or nil if they are l.
 // Its queue cannot go to the disk, so the default size follows the memory limit. Publishers then
-// wait for a slow subscriber before package shedding would drop its messages.
+// wait for a slow subscriber before limits.Shedder would drop its messages.
 func (s *Set) cleanLimits(l Limits) *Active {
 	most := 2 * int64(memory.LargestMessage(s.cfg.Memory.Limit()))
 	clean := l

@@ -1,14 +1,13 @@
 package limits
 
 import (
+	"cmp"
 	"math"
 	"time"
-
-	"github.com/shoalmq/shoal/internal/broker/admission"
-	"github.com/shoalmq/shoal/internal/broker/quota"
 )
 
-// Limits bounds the resources of one client. See shoal.Limits.
+// Limits bounds the resources of one client. See shoal.Limits, which has the same exported fields
+// in the same order.
 type Limits struct {
 	ReceiveMaximum       uint16
 	MaximumPacketSize    uint32
@@ -21,8 +20,8 @@ type Limits struct {
 	MessageExpiryMaximum uint32
 	QueuedMessages       int
 	QueuedBytes          int
-	ClientQueuesOnly     bool
 	WhenFull             QueuePolicy
+	ClientQueuesOnly     bool
 	OutboxBytes          int
 	QoS0Bytes            int
 	QoS0Wait             time.Duration
@@ -39,7 +38,7 @@ type Limits struct {
 }
 
 // Overflow says which limits of a queue nobody has set. A stored queue may exceed these; see
-// backlog.Limit.QueueRoom.
+// Backlog.QueueRoom.
 type Overflow struct{ Messages, Bytes bool }
 
 // QueuePolicy says what happens to a message for a full queue. See shoal.QueuePolicy.
@@ -65,39 +64,32 @@ const (
 
 // SetDefaults replaces the fields that are zero by their defaults.
 func (l *Limits) SetDefaults() {
-	setDefault(&l.ReceiveMaximum, 1024)
-	setDefault(&l.MaximumPacketSize, 64<<20)
-	setDefault(&l.TopicAliasMaximum, 1024)
-	setDefault(&l.OutboundTopicAliases, 64)
-	setDefault(&l.InFlight, 16384)
-	setDefault(&l.InFlightMinimum, 20)
-	setDefault(&l.SessionExpiryMaximum, math.MaxUint32)
-	setDefault(&l.QueuedMessages, defaultQueuedMessages)
-	setDefault(&l.QueuedBytes, max(defaultQueuedBytes, int(l.MaximumPacketSize)))
-	setDefault(&l.OutboxBytes, 256<<10)
-	setDefault(&l.QoS0Bytes, DefaultQoS0Bytes)
-	setDefault(&l.QoS0Wait, 8*time.Second)
-	setDefault(&l.BurstBytes, 64<<20)
-	setDefault(&l.ConnectTimeout, 10*time.Second)
-	setDefault(&l.WriteTimeout, 30*time.Second)
-	setDefault(&l.StickyTimeout, 30*time.Second)
-	setDefault(&l.Subscriptions, 100_000)
-	setDefault(&l.TopicLevels, math.MaxUint16+1)
-	setDefault(&l.TopicLength, math.MaxUint16)
-	setDefault(&l.UserProperties, 1000)
-}
-
-func setDefault[T comparable](p *T, def T) {
-	var zero T
-	if *p == zero {
-		*p = def
-	}
+	l.ReceiveMaximum = cmp.Or(l.ReceiveMaximum, 1024)
+	l.MaximumPacketSize = cmp.Or(l.MaximumPacketSize, 64<<20)
+	l.TopicAliasMaximum = cmp.Or(l.TopicAliasMaximum, 1024)
+	l.OutboundTopicAliases = cmp.Or(l.OutboundTopicAliases, 64)
+	l.InFlight = cmp.Or(l.InFlight, 16384)
+	l.InFlightMinimum = cmp.Or(l.InFlightMinimum, 20)
+	l.SessionExpiryMaximum = cmp.Or(l.SessionExpiryMaximum, math.MaxUint32)
+	l.QueuedMessages = cmp.Or(l.QueuedMessages, defaultQueuedMessages)
+	l.QueuedBytes = cmp.Or(l.QueuedBytes, max(defaultQueuedBytes, int(l.MaximumPacketSize)))
+	l.OutboxBytes = cmp.Or(l.OutboxBytes, 256<<10)
+	l.QoS0Bytes = cmp.Or(l.QoS0Bytes, DefaultQoS0Bytes)
+	l.QoS0Wait = cmp.Or(l.QoS0Wait, 8*time.Second)
+	l.BurstBytes = cmp.Or(l.BurstBytes, 64<<20)
+	l.ConnectTimeout = cmp.Or(l.ConnectTimeout, 10*time.Second)
+	l.WriteTimeout = cmp.Or(l.WriteTimeout, 30*time.Second)
+	l.StickyTimeout = cmp.Or(l.StickyTimeout, 30*time.Second)
+	l.Subscriptions = cmp.Or(l.Subscriptions, 100_000)
+	l.TopicLevels = cmp.Or(l.TopicLevels, math.MaxUint16+1)
+	l.TopicLength = cmp.Or(l.TopicLength, math.MaxUint16)
+	l.UserProperties = cmp.Or(l.UserProperties, 1000)
 }
 
 // Client replaces limits of the broker for one client. See shoal.ClientLimits.
 type Client struct {
 	Connections          int
-	Rate                 admission.RateLimit
+	Rate                 RateLimit
 	ReceiveMaximum       uint16
 	InFlight             uint16
 	QueuedMessages       int
@@ -123,12 +115,17 @@ type Total struct {
 	RetainedBytes    int64
 }
 
-// Quotas returns the limits as package quota counts them.
-func (l *Total) Quotas() (q quota.Limits) {
-	q[quota.Sessions] = int64(l.Sessions)
-	q[quota.Subscriptions] = int64(l.Subscriptions)
-	q[quota.QueuedBytes] = l.QueuedBytes
-	q[quota.RetainedMessages] = int64(l.RetainedMessages)
-	q[quota.RetainedBytes] = l.RetainedBytes
+// Quotas returns the limits as an Account counts them.
+func (l *Total) Quotas() (q Quota) {
+	q[Sessions] = int64(l.Sessions)
+	q[Subscriptions] = int64(l.Subscriptions)
+	q[QueuedBytes] = l.QueuedBytes
+	q[RetainedMessages] = int64(l.RetainedMessages)
+	q[RetainedBytes] = l.RetainedBytes
 	return q
 }
+
+// MinHeadroom is the least by which a queue may exceed its limits for messages that have no other
+// place, such as those of a group's member whose session has ended. Half of the headroom is the
+// reserve of handlers. The rest is for messages that are on their way.
+const MinHeadroom = 64 << 20

@@ -17,7 +17,7 @@ import (
 // has chosen a larger MaximumPacketSize.
 const DefaultLogLimit = 20 << 20
 
-// commandOverhead is the room that a command of the replicated log needs in addition to its
+// commandOverhead is the space that a command of the replicated log needs in addition to its
 // largest message, for smaller messages and headers.
 const commandOverhead = 2 << 20
 

@@ -40,7 +40,7 @@ var (
 	}
 )
 
-// SetShortage takes steps 2 and 4 of package shedding, or ends them.
+// SetShortage takes steps 2 and 4 of limits.Shedder, or ends them.
 func (s *Set) SetShortage(isShort, holdsBackLarge bool) {
 	s.shortOfMemory.Store(isShort)
 	s.holdsBackLarge.Store(holdsBackLarge)

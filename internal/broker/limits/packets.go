@@ -7,9 +7,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
-	"github.com/shoalmq/shoal/internal/broker/ownqueue"
-	"github.com/shoalmq/shoal/internal/broker/reserved"
-	"github.com/shoalmq/shoal/internal/broker/view"
+	"github.com/shoalmq/shoal/internal/state/naming"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
@@ -49,8 +47,8 @@ func (s *Set) CheckConnect(p *packets.Connect) error {
 		return invalid(packets.ClientIdentifierNotValid, "Client Identifier",
 			"must not be empty in MQTT 3.1", "")
 	}
-	if s.HasTooManyProperties(&p.Properties) || (p.Will != nil &&
-		s.HasTooManyProperties(&p.Will.Properties)) {
+	if s.hasTooManyProperties(&p.Properties) || (p.Will != nil &&
+		s.hasTooManyProperties(&p.Will.Properties)) {
 		return errs.ErrTooManyProperties
 	}
 	if p.Will != nil && s.IsTooLong(p.Will.TopicName) {
@@ -79,15 +77,15 @@ func (s *Set) IsTooLong(topic string) bool {
 		strings.Count(topic, "/") < l.TopicLevels) {
 		return false
 	}
-	if ownqueue.IsReserved(topic) { // only the broker uses it, for example for dead letters
+	if naming.IsReserved(topic) { // only the broker uses it, for example for dead letters
 		return false
 	}
 	s.cfg.Counters.TooLong.Add(1)
 	return true
 }
 
-// HasTooManyProperties reports whether a packet has more User Properties than the Limits allow.
-func (s *Set) HasTooManyProperties(p *packets.Properties) bool {
+// hasTooManyProperties reports whether a packet has more User Properties than the Limits allow.
+func (s *Set) hasTooManyProperties(p *packets.Properties) bool {
 	if len(p.UserProperties) <= s.Load().UserProperties {
 		return false
 	}
@@ -103,7 +101,7 @@ func (s *Set) CheckPublish(p *packets.Publish, publisher string,
 	switch {
 	case s.IsTooLong(p.TopicName):
 		return ErrTopicTooLong, metrics.DropOverLimit
-	case s.HasTooManyProperties(&p.Properties):
+	case s.hasTooManyProperties(&p.Properties):
 		return errs.ErrTooManyProperties, metrics.DropOverLimit
 	case s.cfg.Memory.Over() && !s.AwaitMemory(beforeWait(), 0):
 		return ErrNoMemoryForMore, metrics.DropMemory
@@ -124,7 +122,7 @@ const HadNoExpiry = math.MaxUint32
 // lifetimes.
 func (s *Set) LimitExpiry(p *packets.Publish) (shortened uint32) {
 	most := s.Load().MessageExpiryMaximum
-	if most == 0 || reserved.IsServerTopic(p.TopicName) {
+	if most == 0 || naming.IsServerTopic(p.TopicName) {
 		return 0
 	}
 	own, hasOwn := p.Properties.MessageExpiryInterval.Get()
@@ -150,7 +148,7 @@ func (s *Set) Preview(p *packets.Publish, n int) (size, most int, err error) {
 	case len(p.TopicName) > l.TopicLength || strings.Count(p.TopicName, "/") >= l.TopicLevels:
 		err = ErrTopicTooLong
 	}
-	return view.PublishSize(p, packets.V311, n), int(l.MaximumPacketSize), err
+	return PublishSize(p, packets.V311, n), int(l.MaximumPacketSize), err
 }
 
 // CheckSubscription returns an error if a subscription exceeds the Limits, or if there is no
@@ -159,11 +157,27 @@ func (s *Set) CheckSubscription(p *packets.Subscription, user []packets.UserProp
 	switch {
 	case s.IsTooLong(p.TopicFilter):
 		return ErrFilterTooLong
-	case s.HasTooManyProperties(&packets.Properties{UserProperties: user}):
+	case s.hasTooManyProperties(&packets.Properties{UserProperties: user}):
 		return errs.ErrTooManyProperties
 	case s.cfg.Memory.Over():
 		s.cfg.Counters.NoMemory.Add(1)
 		return ErrNoMemoryForMore
 	}
 	return nil
+}
+
+// PublishSize returns the size that p would have with a payload of n bytes.
+func PublishSize(p *packets.Publish, v packets.Version, n int) int {
+	lengthBytes := func(remaining int) (count int) {
+		for count = 1; remaining >= 1<<(7*count) && count < 4; {
+			count++
+		}
+		return count
+	}
+	empty := p.Size(max(v, packets.V311))
+	remaining := empty - 2
+	for 1+lengthBytes(remaining)+remaining > empty {
+		remaining--
+	}
+	return 1 + lengthBytes(remaining+n) + remaining + n
 }

@@ -1,8 +1,3 @@
-// Package limits has the limits of a broker and of its clients, and says whether a packet is within
-// them. It counts each refusal. The caller answers the client, and reports a dropped message.
-//
-// Package admission limits connections and rates, package quota counts what sessions share, and
-// package backlog limits the queues on the disk.
 package limits
 
 import (
@@ -11,9 +6,6 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/memory"
 	"github.com/shoalmq/shoal/internal/base/metrics"
-	"github.com/shoalmq/shoal/internal/broker/quota"
-	"github.com/shoalmq/shoal/internal/broker/retain"
-	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	core "github.com/shoalmq/shoal/internal/state/session"
 )
 
@@ -25,9 +17,9 @@ type Config struct {
 	PageLen    int // see core.Limits
 	Room       core.RoomTeller
 	Memory     *memory.Budget
-	Accounts   *quota.Accounts
-	Retained   *retain.Store
-	Tenants    *tenancy.Limiter
+	Accounts   *Accounts
+	Retained   RetainedStore
+	Tenants    *Tenants
 	Counters   *metrics.Counters
 	Log        *slog.Logger
 }
@@ -56,7 +48,8 @@ func (s *Set) Load() *Active { return s.active.Load() }
 // Replace replaces the limits. It adds the defaults, and reduces the limits to what the cluster
 // and the Capabilities allow.
 func (s *Set) Replace(l Limits) {
-	// The default stays one if the program passes back what Load has returned.
+	// The default stays one if the application passes back what Load has
+	// returned.
 	old := s.Load()
 	s.writeTimeoutSet.Store(l.WriteTimeout != 0 &&
 		(old == nil || s.writeTimeoutSet.Load() || l.WriteTimeout != old.WriteTimeout))
@@ -88,8 +81,8 @@ func (s *Set) ReplaceTotal(l Total) {
 // LimitsQueuedBytes reports whether all queues together have a limit.
 func (s *Set) LimitsQueuedBytes() bool { return s.limitsQueued.Load() }
 
-// HasOwnWriteTimeout reports whether the program has set Limits.WriteTimeout. A Keep Alive extends
-// only the default.
+// HasOwnWriteTimeout reports whether the application has set Limits.WriteTimeout. A Keep Alive
+// extends only the default.
 func (s *Set) HasOwnWriteTimeout() bool { return s.writeTimeoutSet.Load() }
 
 // Refused counts the refusals by the name of their limit.
@@ -98,7 +91,7 @@ func (s *Set) Refused() map[string]uint64 {
 		"memory": s.cfg.Counters.NoMemory.Load(), "topic": s.cfg.Counters.TooLong.Load(),
 		"user_properties": s.cfg.Counters.TooManyProperties.Load(),
 	}
-	for k := range quota.Kind(quota.Kinds) {
+	for k := range Resource(Resources) {
 		m[k.String()] = s.cfg.Accounts.Whole.Refused(k)
 	}
 	return m

@@ -7,13 +7,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
-	"github.com/shoalmq/shoal/internal/broker/quota"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 )
 
 func newSet(l Limits) *Set {
-	accounts := new(quota.Accounts)
+	accounts := new(Accounts)
 	accounts.Init()
 	s := new(Set)
 	s.Init(Config{Accounts: accounts, Counters: new(metrics.Counters)}, l, Total{})

@@ -140,7 +140,7 @@ func (m *Member) AppliedIndex() uint64 { return m.appliedAt.Load() }
 // BegunIndex is AppliedIndex, but includes a change that is being applied.
 func (m *Member) BegunIndex() uint64 { return m.begunAt.Load() }
 
-// BeginChange records that this node begins to apply a change of the members.
+// BeginChange records that this node starts to apply a change of the members.
 func (m *Member) BeginChange(index uint64) { m.begunAt.Store(index) }
 
 // EndChange records that this node has applied a change of the members.

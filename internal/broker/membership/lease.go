@@ -29,7 +29,7 @@ func (m *Member) IsServingSince(epoch uint64) bool {
 	return m.Serving() && m.epoch.Load() == epoch
 }
 
-// LeaseChanged records that the lease of this node has begun or ended.
+// LeaseChanged records that the lease of this node has started or ended.
 func (m *Member) LeaseChanged(held bool) {
 	if held {
 		m.leasedAt.Store(time.Now().UnixNano())
@@ -89,8 +89,8 @@ func (m *Member) awaitReady(ctx context.Context) error {
 	}
 }
 
-// AwaitCurrent is AwaitReady for a call of the program. It fails after LeaseWait, because the
-// program, unlike a client, cannot be sent to another node.
+// AwaitCurrent is AwaitReady for a call of the application. It fails after LeaseWait, because the
+// application, unlike a client, cannot be sent to another node.
 func (m *Member) AwaitCurrent(ctx context.Context) error {
 	if m.IsReady() {
 		return nil
@@ -207,9 +207,9 @@ func (m *Member) AwaitLease(ctx context.Context, index uint64) error {
 // MoveTimeout is how long a session stays that expires while it is being moved.
 const MoveTimeout = 30 * time.Second
 
-// MoveMayCommit reports whether the replicated log may still get a move that began at a given time.
-// A move has failed when this node has received its lease for MoveTimeout since. Without a leader,
-// the proposal of the other node waits for any length of time.
+// MoveMayCommit reports whether the replicated log may still get a move that started at a given
+// time. A move has failed when this node has received its lease for MoveTimeout since. Without a
+// leader, the proposal of the other node waits for any length of time.
 func (m *Member) MoveMayCommit(began time.Time) bool {
 	return time.Since(began) < MoveTimeout || !m.replicator.Serving() ||
 		time.Since(time.Unix(0, m.leasedAt.Load())) < MoveTimeout

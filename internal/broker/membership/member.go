@@ -11,8 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/base/clock"
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/base/uptime"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 )
@@ -55,14 +55,14 @@ type Member struct {
 	leasedAt atomic.Int64
 	// announced is set when the cluster knows all subscriptions of this node since it has joined.
 	announced atomic.Bool
-	// leaving is set when the node begins to leave the cluster. end is closed later, when it
+	// leaving is set when the node starts to leave the cluster. end is closed later, when it
 	// accepts nothing more from other nodes.
 	leaving       atomic.Bool
 	end           chan struct{}
-	haltedBecause atomic.Pointer[string]          // see Halt
-	waitsBecause  atomic.Pointer[string]          // see SetWaitReason
-	storeLeaseEnd atomic.Pointer[uptime.Deadline] // see SetStoreLease
-	firstIndex    atomic.Uint64                   // see FirstIndex
+	haltedBecause atomic.Pointer[string]         // see Halt
+	waitsBecause  atomic.Pointer[string]         // see SetWaitReason
+	storeLeaseEnd atomic.Pointer[clock.Deadline] // see SetStoreLease
+	firstIndex    atomic.Uint64                  // see FirstIndex
 	// redirected counts the clients that were sent to other nodes, to distribute them evenly.
 	redirected atomic.Uint32
 
@@ -151,7 +151,7 @@ func (m *Member) Open(ctx context.Context, sm StateMachine) error {
 	return nil
 }
 
-// Discover announces this node, and begins to look for the others.
+// Discover announces this node, and starts to look for the others.
 func (m *Member) Discover() {
 	self := m.announcedSelf()
 	m.Spawn(func() {
@@ -291,11 +291,4 @@ func (m *Member) Generation() uint64 {
 }
 
 // HasStoppedReceiving reports whether StoppedReceiving is closed.
-func (m *Member) HasStoppedReceiving() bool {
-	select {
-	case <-m.StoppedReceiving():
-		return true
-	default:
-		return false
-	}
-}
+func (m *Member) HasStoppedReceiving() bool { return syncx.IsClosed(m.StoppedReceiving()) }

@@ -33,7 +33,7 @@ func (m *Member) HasLevel(level int) bool { return m.Level() >= level }
 // this node does not serve clients. ctx ends when the caller no longer waits.
 type Handler func(ctx context.Context, from string, request []byte) (answer []byte, _ error)
 
-// MaxNamed is the most bytes of a named request, and of its answer. It leaves room for the largest
+// MaxNamed is the most bytes of a named request, and of its answer. It leaves space for the largest
 // message that the replicated log accepts. Answers should be far smaller, since messages between
 // the two nodes wait behind them.
 const MaxNamed = 64 << 20
@@ -68,7 +68,7 @@ func (m *Member) ServeNamed(ctx context.Context, from string, r *codec.Reader) (
 	return m.serveNamed(ctx, from, name, request)
 }
 
-// unknownRequest begins the error of a node that has no handler for a name. All versions have this
+// unknownRequest starts the error of a node that has no handler for a name. All versions have this
 // text, and only the text of an error reaches another node.
 const unknownRequest = "shoal: this version does not know the request"
 

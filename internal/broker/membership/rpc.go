@@ -10,7 +10,7 @@ import (
 	"github.com/shoalmq/shoal/internal/state/record"
 )
 
-// Requests between nodes. Each begins with the version of the encoding and one of these.
+// Requests between nodes. Each starts with the version of the encoding and one of these.
 const (
 	CallOffer           byte = iota + 1 // fetch the subscriptions of a session
 	CallFetch                           // fetch the whole session
@@ -26,10 +26,10 @@ const (
 	CallNamed                           // see Member.Ask
 )
 
-// NewRequest begins a request of a kind.
+// NewRequest starts a request of a kind.
 func NewRequest(kind byte) []byte { return append(record.New(), kind) }
 
-// NewAnswer begins an answer of a kind.
+// NewAnswer starts an answer of a kind.
 func NewAnswer(kind byte) []byte { return append(record.New(), kind) }
 
 // CallRetryInterval is the time between attempts, and between two checks whether the node is still

@@ -3,12 +3,12 @@ package membership
 import (
 	"context"
 
-	"github.com/shoalmq/shoal/internal/base/uptime"
+	"github.com/shoalmq/shoal/internal/base/clock"
 )
 
 // SetStoreLease sets when the lease of the shared store ends for this node; see package lease.
 // The zero value ends it now. Before the first call, the node needs no such lease.
-func (m *Member) SetStoreLease(end uptime.Deadline) {
+func (m *Member) SetStoreLease(end clock.Deadline) {
 	before := m.storeLeaseEnd.Swap(&end)
 	if before != nil && before.HasPassed() {
 		m.Notify()

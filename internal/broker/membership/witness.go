@@ -47,7 +47,7 @@ func (m *Member) ServersAreMajority() bool {
 }
 
 // Successors returns the number of nodes that would share all sessions after the failure of a node.
-// A node that is away counts, since it is expected back.
+// A node that is offline counts, since it is expected back.
 func (m *Member) Successors() int {
 	r, _ := m.report()
 	servers := 0

@@ -24,7 +24,7 @@ func (h History) Last() uint64 {
 	return last
 }
 
-// All returns the indexes in order. The last one is that of Last, also if that is 0.
+// All returns the indexes in order. The last one is that of Last, even if that is 0.
 func (h History) All() []uint64 {
 	earlier, last := h.split()
 	return append(slices.Clip(earlier), last)
@@ -39,14 +39,14 @@ func (h History) split() (earlier []uint64, last uint64) {
 }
 
 // IsUnknownAt reports whether another node has sent a message before it knew of the last failover.
-// senderIndex is the last entry of the log that the sender had begun to apply, or 0 for this node.
-// The sender has then also sent the message to the failed node, and reroutes that copy in the right
-// order.
+// senderIndex is the last entry of the log that the sender had started to apply, or 0 for this
+// node. The sender has then also sent the message to the failed node, and reroutes that copy in the
+// right order.
 func (h History) IsUnknownAt(senderIndex uint64) bool {
 	return senderIndex != 0 && senderIndex < h.Last()
 }
 
-// Code writes or reads the History, for the record of a sleeping session.
+// Code writes or reads the History, for the record of a hibernating session.
 func (h *History) Code(c *codec.Coder) {
 	if codec.Pointer(c, &h.indexes) {
 		codec.List(c, h.indexes)
@@ -58,7 +58,7 @@ func (h *History) Code(c *codec.Coder) {
 type Target struct {
 	// FailoverIndex is the membership index at which the node was evicted.
 	FailoverIndex uint64
-	// SentAt is the last entry of the log that the sender had begun to apply when it chose the
+	// SentAt is the last entry of the log that the sender had started to apply when it chose the
 	// failed node for the message.
 	SentAt uint64
 	// FirstBatch is the Number in the serial of the first batch in which the message was sent, or 0

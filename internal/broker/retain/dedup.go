@@ -78,7 +78,7 @@ func (d *Dedup) AcceptRouted(holder *atomic.Pointer[Dedup], id core.ID, topic st
 	return true
 }
 
-// replaces records that a message came for a topic, and the first round that begins after that. The
+// replaces records that a message came for a topic, and the first round that starts after that. The
 // caller holds d.mu.
 func (d *Dedup) replaces(topic string, round uint64) {
 	if len(d.latest) >= maxDedup {

@@ -16,7 +16,7 @@ import (
 func TestDedupKeepsNoPayload(t *testing.T) {
 	var w Dedup
 	p := packets.Publish{TopicName: "a", Payload: bytes.Repeat([]byte("x"), 1<<20)}
-	m := core.NewMessage(&p, "", 0)
+	m := core.NewMessage(&p, 0)
 	payload := weak.Make(&m.Payload[0])
 	w.replaces(m.TopicName, 1)
 	runtime.GC()

@@ -11,12 +11,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/base/chunks"
-	"github.com/shoalmq/shoal/internal/broker/quota"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	core "github.com/shoalmq/shoal/internal/state/session"
 )
 
 func newStore(t *testing.T) *Store {
-	s, totals := new(Store), new(quota.Accounts)
+	s, totals := new(Store), new(limits.Accounts)
 	totals.Init()
 	s.Init(totals, func() int64 { return time.Now().UnixNano() }, func() bool { return true })
 	t.Cleanup(s.Stop)

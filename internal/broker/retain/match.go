@@ -59,7 +59,7 @@ func matchWithin(most int, records *chunks.Map, filter, first string, fn func(ke
 	return visited
 }
 
-// isHidden reports whether a key begins with "$", and the filter with a wildcard [MQTT-4.7.2-1].
+// isHidden reports whether a key starts with "$", and the filter with a wildcard [MQTT-4.7.2-1].
 func isHidden(filter, key string) bool {
 	return strings.HasPrefix(key, string(dollar)) &&
 		(strings.HasPrefix(filter, singleLevel) || strings.HasPrefix(filter, multiLevel))

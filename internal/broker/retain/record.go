@@ -1,7 +1,6 @@
 package retain
 
 import (
-	"strings"
 	"sync"
 	"unsafe"
 
@@ -15,8 +14,7 @@ import (
 //
 //   - the number of the message, in eight bytes,
 //   - the time of arrival, unless the message is timed and so has that itself,
-//   - the position and the length of the publisher's name in the topic, which often names it,
-//   - the message as package record encodes it, without the topic and without such a publisher.
+//   - the message as package record encodes it, without the topic.
 
 // appendRecord appends the record of m.
 func appendRecord(b []byte, m *core.Message, number uint64) []byte {
@@ -25,17 +23,7 @@ func appendRecord(b []byte, m *core.Message, number uint64) []byte {
 	if !m.IsTimed() {
 		arrived = uint64(m.ArrivedAt() >> core.ArrivalShift)
 	}
-	b = codec.AppendUint(b, arrived)
-	rest := *m
-	rest.TopicName = ""
-	at, length := 0, 0
-	if i := strings.Index(m.TopicName, m.Publisher); i >= 0 {
-		at, length = i, len(m.Publisher)
-		rest.Publisher = ""
-	}
-	b = codec.AppendUint(b, uint64(at))
-	b = codec.AppendUint(b, uint64(length))
-	return record.AppendMessage(b, &rest)
+	return record.AppendWithoutTopic(codec.AppendUint(b, arrived), m)
 }
 
 // readRecord sets m to the message of a record, which then refers to the arguments.
@@ -43,14 +31,8 @@ func readRecord(m *core.Message, topic, rec string) {
 	r := codec.NewStringReader(rec)
 	number := r.Fixed64()
 	arrived := r.Uint()
-	at := r.Uint()
-	length := r.Uint()
-	record.ViewMessage(r, m)
+	record.ViewWithTopic(r, m, topic)
 	m.Retained = number
-	m.TopicName = topic
-	if length > 0 {
-		m.Publisher = topic[at : at+length]
-	}
 	if !m.IsTimed() {
 		m.SetArrivedAt(int64(arrived) << core.ArrivalShift)
 	}

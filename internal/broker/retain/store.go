@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/chunks"
-	"github.com/shoalmq/shoal/internal/broker/quota"
-	"github.com/shoalmq/shoal/internal/broker/tenancy"
+	"github.com/shoalmq/shoal/internal/broker/limits"
+	"github.com/shoalmq/shoal/internal/state/naming"
 	"github.com/shoalmq/shoal/internal/state/record"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
@@ -31,7 +31,8 @@ type Store struct {
 	timer    *time.Timer
 	// expected has the messages that are on their way through the replicated log, by tenant.
 	expected map[string]*expectations
-	totals   *quota.Accounts
+	deleted  deletions
+	totals   *limits.Accounts
 	closed   bool
 	// write stores changes of a broker without a cluster. It is nil if there is no store. The
 	// caller holds mu, so that the store has them in the same order.
@@ -46,7 +47,7 @@ type Store struct {
 
 // Init prepares a zero Store. Messages count against totals, and expire by the clock now, but only
 // while clockReliable returns true.
-func (s *Store) Init(totals *quota.Accounts, now func() int64, clockReliable func() bool) {
+func (s *Store) Init(totals *limits.Accounts, now func() int64, clockReliable func() bool) {
 	s.totals = totals
 	s.now = now
 	s.clockReliable = clockReliable
@@ -77,7 +78,7 @@ func (s *Store) Set(m *core.Message) { s.put(m, s.now()) }
 func (s *Store) Restore(m *core.Message) { s.put(m, 0) }
 
 func (s *Store) put(m *core.Message, now int64) {
-	tenant, _ := tenancy.Split(m.TopicName)
+	tenant, _ := naming.SplitTenant(m.TopicName)
 	var room [usualKey]byte
 	key := aliasString(appendKey(room[:0], m.TopicName))
 	s.mu.Lock()
@@ -90,6 +91,7 @@ func (s *Store) put(m *core.Message, now int64) {
 	var had bool
 	if len(m.Payload) == 0 {
 		old, had = s.records.Delete(key)
+		s.deleted.add(m)
 	} else {
 		old, had = s.add(key, m, now)
 	}
@@ -136,8 +138,8 @@ func (s *Store) add(key string, m *core.Message, now int64) (old string, had boo
 // count adds a new message to the quotas and to those that expire. The caller holds mu.
 func (s *Store) count(key string, m *core.Message, tenant string) {
 	a := s.totals.Open(tenant)
-	a.Add(quota.RetainedMessages, 1)
-	a.Add(quota.RetainedBytes, int64(m.Size()))
+	a.Add(limits.RetainedMessages, 1)
+	a.Add(limits.RetainedBytes, int64(m.Size()))
 	if m.Expires != 0 {
 		s.expireAt(m.Expires, key)
 	}
@@ -148,13 +150,13 @@ func (s *Store) release(topic, key, rec string) {
 	s.changes.Add(1)
 	var m core.Message
 	readRecord(&m, topic, rec)
-	tenant, _ := tenancy.Split(topic)
+	tenant, _ := naming.SplitTenant(topic)
 	a := &s.totals.Whole
 	if tenant != "" {
 		a = s.totals.Find(tenant) // the message has kept it open
 	}
-	a.Add(quota.RetainedMessages, -1)
-	a.Add(quota.RetainedBytes, -int64(m.Size()))
+	a.Add(limits.RetainedMessages, -1)
+	a.Add(limits.RetainedBytes, -int64(m.Size()))
 	s.totals.Close(a)
 	s.large.forget(m.Retained)
 	if m.Expires != 0 {

@@ -15,9 +15,9 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
-	"github.com/shoalmq/shoal/internal/broker/quota"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/retain"
-	"github.com/shoalmq/shoal/internal/broker/tenancy"
+	"github.com/shoalmq/shoal/internal/state/naming"
 	"github.com/shoalmq/shoal/internal/state/record"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/testkit/alone"
@@ -27,7 +27,7 @@ import (
 
 type fixture struct {
 	retain.Store
-	totals     quota.Accounts
+	totals     limits.Accounts
 	unreliable atomic.Bool
 }
 
@@ -172,8 +172,7 @@ func TestExpiry(t *testing.T) {
 			f.Set(&core.Message{TopicName: topic, Payload: []byte("x"), Expires: expires})
 		}
 		after := func(d time.Duration) (list []string) {
-			time.Sleep(d)
-			synctest.Wait()
+			synctest.Sleep(d)
 			for len(expired) > 0 {
 				list = append(list, <-expired)
 			}
@@ -205,14 +204,14 @@ func TestExpiry(t *testing.T) {
 
 func TestMessagesCountForTheirTenants(t *testing.T) {
 	f := newFixture()
-	own := tenancy.Root + "acme/state"
-	for _, topic := range []string{own, tenancy.Root + "acme2/state", "shared/a"} {
+	own := naming.TenantRoot + "acme/state"
+	for _, topic := range []string{own, naming.TenantRoot + "acme2/state", "shared/a"} {
 		f.set(topic, "x")
 	}
-	require.EqualValues(t, len(own)+1, f.totals.Find("acme").Used(quota.RetainedBytes))
+	require.EqualValues(t, len(own)+1, f.totals.Find("acme").Used(limits.RetainedBytes))
 	f.Clear()
 	require.Zero(t, f.totals.Parts())
-	require.Zero(t, f.totals.Whole.Used(quota.RetainedBytes))
+	require.Zero(t, f.totals.Whole.Used(limits.RetainedBytes))
 }
 
 // status returns the retained message of a device of a fleet.

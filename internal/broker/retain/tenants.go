@@ -3,7 +3,7 @@ package retain
 import (
 	"time"
 
-	"github.com/shoalmq/shoal/internal/broker/quota"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 )
 
 // In a cluster, a message is retained only when the replicated log has it. A publisher can send
@@ -46,12 +46,12 @@ func (s *Store) Expect(tenant, topic string, size int64) {
 
 // Admits reports whether the limits allow a message of a tenant, which may be "", with a size on a
 // topic. most has further limits of the tenant, beside those of its account.
-func (s *Store) Admits(tenant, topic string, size int64, most quota.Limits) bool {
+func (s *Store) Admits(tenant, topic string, size int64, most limits.Quota) bool {
 	a := s.totals.Open(tenant)
 	defer s.totals.Close(a)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	fits := func(k quota.Kind, n int64) bool {
+	fits := func(k limits.Resource, n int64) bool {
 		if n <= 0 || a.Room(k, n) && (most[k] == 0 || a.Used(k)+n <= most[k]) {
 			return true
 		}
@@ -59,7 +59,7 @@ func (s *Store) Admits(tenant, topic string, size int64, most quota.Limits) bool
 		return false
 	}
 	messages, bytes := s.growth(tenant, topic, size)
-	return fits(quota.RetainedMessages, messages) && fits(quota.RetainedBytes, bytes)
+	return fits(limits.RetainedMessages, messages) && fits(limits.RetainedBytes, bytes)
 }
 
 // growth returns what a message adds. For a new topic, that includes the other expected messages.

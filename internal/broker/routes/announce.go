@@ -48,7 +48,7 @@ const maxAnnouncementBytes = 1 << 20
 const maxAnnouncementFilters = 1 << 15
 
 // Count adds n to the subscriptions with a filter, after the caller has changed the index. n is 0
-// for the subscription of an absent client.
+// for the subscription of an offline client.
 func (a *Announcer) Count(filter string, n int) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -57,7 +57,7 @@ func (a *Announcer) Count(filter string, n int) {
 	}
 }
 
-// Move is Count for a subscription whose client returns or becomes absent, so that its route stays.
+// Move is Count for a subscription whose client returns or goes offline, so that its route stays.
 func (a *Announcer) Move(filter string, n int) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -233,12 +233,7 @@ func (a *Announcer) await(ctx context.Context, seq uint64) error {
 
 // Run announces the queued routes until the node stops.
 func (a *Announcer) Run() {
-	for {
-		select {
-		case <-a.wake:
-		case <-a.member.Context().Done():
-			return
-		}
+	for syncx.Await(a.member.Context(), a.wake) == nil {
 		for {
 			more, err := a.announceOnce()
 			if err == nil && !more {
@@ -345,7 +340,7 @@ type FailoverProgress interface {
 }
 
 // NewAnnouncer returns the Announcer of a node without subscriptions. members counts the members of
-// a shared group on this node, and isAbsent finds the filters of absent clients.
+// a shared group on this node, and isAbsent finds the filters of offline clients.
 func NewAnnouncer(n *membership.Member, rounds *Rounds, failovers FailoverProgress,
 	members func(group string) fsm.Members, isAbsent func(filter string) bool,
 ) *Announcer {

@@ -195,7 +195,8 @@ func TestKnownRoutesAreNotAnnouncedAgain(t *testing.T) {
 	})
 }
 
-// A client's UNSUBSCRIBE must not remove the route of a session that sleeps.
+// A client's UNSUBSCRIBE must not remove the route of a session that
+// hibernates.
 func TestRoutesFollowTheFiltersOfAbsentClients(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, cluster := startAnnouncer(t)

@@ -15,7 +15,7 @@ import (
 )
 
 // Rounds runs rounds in which this node asks all others. After a round, the others have applied
-// what this node had applied when the round began, so they know its subscriptions. And this node
+// what this node had applied when the round started, so they know its subscriptions. And this node
 // has applied all messages that they had retained before they knew these.
 //
 // The second part is needed because a message with RETAIN reaches another node in two ways: in the
@@ -27,7 +27,7 @@ import (
 type Rounds struct {
 	member *membership.Member
 	wake   chan struct{} // capacity 1
-	// begun and over are the numbers of the last rounds that have begun and ended. needed is the
+	// begun and over are the numbers of the last rounds that have started and ended. needed is the
 	// first one after which this node has applied all messages with RETAIN that it has routed.
 	begun, over, needed atomic.Uint64
 
@@ -41,7 +41,7 @@ type Rounds struct {
 	next chan struct{} // closed when the next round is over
 }
 
-// Await returns after a round that begins after the call.
+// Await returns after a round that starts after the call.
 func (rs *Rounds) Await(ctx context.Context) error {
 	rs.mu.Lock()
 	if rs.next == nil {
@@ -74,12 +74,7 @@ func (rs *Rounds) AwaitRetained(ctx context.Context) error {
 
 // Run runs the rounds until the node stops.
 func (rs *Rounds) Run() {
-	for {
-		select {
-		case <-rs.wake:
-		case <-rs.member.Context().Done():
-			return
-		}
+	for syncx.Await(rs.member.Context(), rs.wake) == nil {
 		rs.mu.Lock()
 		over := rs.next
 		rs.next = nil
@@ -193,7 +188,7 @@ func (rs *Rounds) EndRetain(entered uint32) {
 	rs.retaining.Leave(entered)
 }
 
-// Reset is called after the count of commands has begun again.
+// Reset is called after the count of commands has started again.
 func (rs *Rounds) Reset() { rs.lastRetained.Store(0) }
 
 // NewRounds returns the rounds of a node.
@@ -203,7 +198,7 @@ func NewRounds(n *membership.Member) *Rounds {
 	return q
 }
 
-// NextRound returns the number of the first round that begins after the call.
+// NextRound returns the number of the first round that starts after the call.
 func (rs *Rounds) NextRound() uint64 { return rs.begun.Load() + 1 }
 
 // LastRound returns the number of the last round that has ended.

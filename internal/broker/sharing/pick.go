@@ -67,7 +67,7 @@ func (g *Members[T]) Others(first T) (list []T, online int) {
 }
 
 // Candidates returns the connected members that have not stalled. If there are none, it returns the
-// connected members, or else all. The list begins with a random one, and ends after most members.
+// connected members, or else all. The list starts with a random one, and ends after most members.
 func (g *Members[T]) Candidates(most int) []T {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -89,7 +89,7 @@ func (g *Members[T]) All() []T {
 
 // Each returns the members one by one, in no order, for a search that may end early. The lock is
 // not held during the loop. A member that stays in the group meanwhile comes at least once, because
-// Each begins at the end of the list, and Leave moves a member only towards the front.
+// Each starts at the end of the list, and Leave moves a member only towards the front.
 func (g *Members[T]) Each() iter.Seq[T] {
 	return func(yield func(T) bool) {
 		member, at := g.before(math.MaxInt)

@@ -1,5 +1,6 @@
-// Package sharing has the strategies by which a shared group chooses the member that gets a
-// message. [Members] applies them to the members on one node, and package node to the nodes.
+// Package sharing decides which member of a shared subscription gets a message, and whether a
+// member has stalled. [Members] applies a Strategy to the members on one node, and package node to
+// the nodes.
 package sharing
 
 import "math/rand/v2"
@@ -33,7 +34,7 @@ type Chooser struct {
 	Publisher string // ClientID
 }
 
-// From returns the position, from 0 to n-1, at which to begin. turn counts the messages so far.
+// From returns the position, from 0 to n-1, at which to start. turn counts the messages so far.
 func (c Chooser) From(n int, turn uint64) int {
 	switch c.Strategy {
 	case Random, LeastLoaded:

@@ -19,7 +19,7 @@ type filler struct {
 }
 
 const (
-	// usualLen is the most messages for which a page has room from the start.
+	// usualLen is the most messages for which a page has space from the start.
 	usualLen = 64
 	// sampleLen is how many entries show whether a filter is worth the index. It is if it matches
 	// at most one in sparseOneIn.
@@ -104,7 +104,7 @@ func (f *filler) visit(ctx context.Context, within span) error {
 	return err
 }
 
-// add adds an entry if the reader may get it, and reports whether the page has room for more.
+// add adds an entry if the reader may get it, and reports whether the page has space for more.
 func (f *filler) add(number uint64, m *core.Message) bool {
 	switch {
 	case m == nil:

@@ -6,15 +6,15 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/shoalmq/shoal/internal/broker/streamname"
+	"github.com/shoalmq/shoal/internal/state/naming"
 	"github.com/shoalmq/shoal/internal/testkit/formattest"
 )
 
 func TestFormat(t *testing.T) {
 	formattest.Check(t, func(f *formattest.File) {
-		f.Text("session", streamname.SessionID("name", ""))
-		f.Text("session of a tenant", streamname.SessionID("name", "acme"))
-		f.Text("subscription", streamname.Filter{
+		f.Text("session", naming.StreamID("name", ""))
+		f.Text("session of a tenant", naming.StreamID("name", "acme"))
+		f.Text("subscription", naming.StreamFilter{
 			Tenant: "acme", Stream: "name", Start: "$last=1", Topics: "a/#",
 		}.String())
 		f.Text("requests", pageRequest)

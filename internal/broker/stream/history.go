@@ -9,7 +9,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/engine"
-	"github.com/shoalmq/shoal/internal/broker/streamname"
+	"github.com/shoalmq/shoal/internal/state/naming"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -19,7 +19,7 @@ import (
 type history struct {
 	st     *Store
 	b      *engine.Broker
-	s      *engine.Session
+	queue  *engine.StreamQueue
 	id     string // the ClientID, and the topic of the stream's own records
 	stream string
 	opened int           // see engine.Opening.Count
@@ -61,12 +61,12 @@ func (t turn) take(ctx context.Context) error {
 
 func (t turn) end() { <-t }
 
-func newHistory(st *Store, s *engine.Session, opened int) *history {
+func newHistory(st *Store, id string, q *engine.StreamQueue, opened int) *history {
 	h := &history{
-		st: st, b: st.b, s: s, id: s.ClientID(), opened: opened, wake: make(chan struct{}, 1),
+		st: st, b: st.b, queue: q, id: id, opened: opened, wake: make(chan struct{}, 1),
 		opening: make(turn, 1), syncing: make(turn, 1),
 	}
-	h.stream, _, _ = streamname.SplitSession(h.id)
+	h.stream, _, _ = naming.SplitStreamID(h.id)
 	h.index = index{h: h, turn: make(turn, 1)}
 	return h
 }
@@ -121,7 +121,8 @@ func (h *history) read(ctx context.Context, r *Request) (*Page, error) {
 	if err == nil { // again, since the keeper may have worked
 		n, err = h.numbering(ctx)
 	}
-	if state, _ := h.s.State(); err == nil && (!h.isOf(&state) || h.isBeingRestored(ctx, &state)) {
+	if state, _ := h.queue.State(); err == nil &&
+		(!h.isOf(&state) || h.isBeingRestored(ctx, &state)) {
 		err = engine.ErrSessionBusy
 	}
 	if err != nil {
@@ -163,7 +164,7 @@ func (h *history) readByNumber(ctx context.Context, r *Request) (*Page, error) {
 	if err == nil && r.Limit > 0 {
 		err = f.fill(ctx, known)
 	}
-	state, _ := h.s.State()
+	state, _ := h.queue.State()
 	f.page.Bytes = state.Bytes
 	return &f.page, err
 }
@@ -172,7 +173,7 @@ func (h *history) readByNumber(ctx context.Context, r *Request) (*Page, error) {
 func (h *history) lastFor(ctx context.Context, r *Request) (uint64, error) {
 	continues := r.Start.Kind == FromPosition && (r.Follow || r.Through != 0)
 	if !continues {
-		state, _ := h.s.State()
+		state, _ := h.queue.State()
 		return h.awaitStored(ctx, state.Last)
 	}
 	wanted := max(r.Start.Number, 1)
@@ -181,7 +182,7 @@ func (h *history) lastFor(ctx context.Context, r *Request) (uint64, error) {
 			return 0, err
 		}
 	}
-	state, _ := h.s.State()
+	state, _ := h.queue.State()
 	last, err := h.awaitStored(ctx, min(max(wanted, r.Through), state.Last))
 	if r.Through != 0 {
 		last = min(last, r.Through)
@@ -194,7 +195,7 @@ func (h *history) awaitEntry(ctx context.Context, position uint64) error {
 	timer := time.NewTimer(longestWait)
 	defer timer.Stop()
 	for {
-		state, changed := h.s.State()
+		state, changed := h.queue.State()
 		if !state.Lives {
 			return engine.ErrSessionBusy
 		}
@@ -224,7 +225,7 @@ func (h *history) awaitStored(ctx context.Context, position uint64) (uint64, err
 	if before >= position {
 		return before, nil
 	}
-	stored, err := h.s.StoredNumber(ctx)
+	stored, err := h.queue.StoredNumber(ctx)
 	if err != nil {
 		return 0, err
 	}
@@ -245,7 +246,7 @@ const (
 func (h *history) remember(ctx context.Context, added span) {
 	var list []Message
 	cost := 0
-	err := h.s.EachMessageIn(ctx, added.from, added.through, func(at uint64, m *core.Message) bool {
+	err := h.queue.EachIn(ctx, added.from, added.through, func(at uint64, m *core.Message) bool {
 		list = append(list, Message{at, m})
 		cost += m.Cost()
 		return cost <= recentBytes
@@ -282,7 +283,7 @@ func (h *history) each(ctx context.Context, within span, fn func(uint64, *core.M
 	recent, has := h.recent, h.recentSpan
 	h.mu.Unlock()
 	if has.from == 0 || within.from < has.from || within.through > has.through {
-		return h.s.EachMessageIn(ctx, within.from, within.through, fn)
+		return h.queue.EachIn(ctx, within.from, within.through, fn)
 	}
 	at := sort.Search(len(recent), func(i int) bool { return recent[i].Position >= within.from })
 	for _, m := range recent[at:] {

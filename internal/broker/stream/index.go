@@ -206,7 +206,7 @@ func (x *index) unsealed() uint64 {
 	return x.h.first()
 }
 
-// extend adds the messages up to a position to the open segment, as far as it has room. The caller
+// extend adds the messages up to a position to the open segment, as far as it has space. The caller
 // has the turn.
 func (x *index) extend(ctx context.Context, last uint64) error {
 	if from := x.unsealed(); x.open == nil || x.open.isFull() && x.open.from < from {

@@ -43,7 +43,7 @@ func (k *keeper) run(ctx context.Context, report func(error)) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
-		state, changed := k.s.State()
+		state, changed := k.queue.State()
 		if !k.isOf(&state) {
 			return
 		}
@@ -89,7 +89,7 @@ func (k *keeper) round(ctx context.Context, state engine.QueueState) (time.Durat
 	if err := k.recount(ctx, state.Last); err != nil {
 		return 0, err
 	}
-	state, _ = k.s.State()
+	state, _ = k.queue.State()
 	trimmed, untilDue, err := k.trim(ctx, state, limits)
 	if err != nil {
 		return 0, err
@@ -108,7 +108,7 @@ func (k *keeper) recount(ctx context.Context, last uint64) error {
 	if !k.hasRecounted {
 		return nil
 	}
-	err := k.s.Recount(ctx)
+	err := k.queue.Recount(ctx)
 	if err == nil {
 		k.counted = last
 	}
@@ -229,13 +229,13 @@ func (k *keeper) removeOldest(ctx context.Context, state engine.QueueState, limi
 	if err == nil && through > max(n.trimmed, lastMissed) {
 		// With a shared store, a crash could keep only the removal. Expired messages would then
 		// count as lost.
-		err = k.s.AwaitStored(ctx)
+		err = k.queue.AwaitStored(ctx)
 	}
 	if err == nil && removed > 0 {
-		_, err = k.s.RemoveMessages(ctx, 0, through, "", func(uint64, *core.Message) bool { return true })
+		_, err = k.queue.Remove(ctx, 0, through, "", func(uint64, *core.Message) bool { return true })
 	}
 	if err == nil && next != 0 {
-		after, _ := k.s.State()
+		after, _ := k.queue.State()
 		k.head.number = after.First
 	}
 	return removed == trimLen, err
@@ -248,7 +248,7 @@ func (k *keeper) isMarker(m *core.Message) bool {
 // markIfEmpty adds an entry to a history whose messages are all gone. By that, a restore knows that
 // it has had some.
 func (k *keeper) markIfEmpty(ctx context.Context) error {
-	state, _ := k.s.State()
+	state, _ := k.queue.State()
 	isUsed := state.Last >= k.numbers.Load().runs[0].first
 	if state.First <= state.Last || !isUsed || k.st.cfg.Restoring(ctx) {
 		return nil
@@ -292,7 +292,7 @@ func (k *keeper) seal(ctx context.Context, state engine.QueueState) (sealed bool
 // write adds records of the stream itself to the queue, and returns their positions when they are
 // stored.
 func (k *keeper) write(ctx context.Context, records [][]byte) (positions []uint64, err error) {
-	before, _ := k.s.State()
+	before, _ := k.queue.State()
 	results := make(chan error, len(records))
 	for _, payload := range records {
 		m := engine.Message{TopicName: k.id, Payload: payload, QoS: 1}
@@ -308,12 +308,12 @@ func (k *keeper) write(ctx context.Context, records [][]byte) (positions []uint6
 			return nil, err
 		}
 	}
-	after, _ := k.s.State()
+	after, _ := k.queue.State()
 	last, err := k.awaitStored(ctx, after.Last)
 	if err != nil || len(records) == 0 {
 		return nil, err
 	}
-	err = k.s.EachMessageIn(ctx, before.Last+1, last, func(at uint64, m *core.Message) bool {
+	err = k.queue.EachIn(ctx, before.Last+1, last, func(at uint64, m *core.Message) bool {
 		if k.isOwn(m) && bytes.Equal(m.Payload, records[len(positions)]) {
 			positions = append(positions, at)
 		}

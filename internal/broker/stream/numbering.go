@@ -10,15 +10,15 @@ import (
 	"sync/atomic"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
-	"github.com/shoalmq/shoal/internal/state/cursor"
 	"github.com/shoalmq/shoal/internal/state/record"
+	core "github.com/shoalmq/shoal/internal/state/session"
 )
 
 // The entries of a history have the numbers of their queue, which follow one another without a gap.
 // But a number can be used again, after the store has lost the end of the queue, or the whole. So
 // readers get positions instead.
 //
-// Each time that a history comes to a node, a new run of positions begins at the time of the clock,
+// Each time that a history comes to a node, a new run of positions starts at the time of the clock,
 // in microseconds. No stream takes a million messages a second, so a run never reaches the next
 // one, whatever has become of its messages. These numbers also fit into a double, as JSON needs.
 
@@ -36,7 +36,7 @@ type numbering struct {
 	sparse uint64
 }
 
-// run is the numbers from first through last, whose positions begin at position.
+// run is the numbers from first through last, whose positions start at position.
 type run struct{ first, last, position uint64 }
 
 const (
@@ -46,7 +46,7 @@ const (
 	maxRuns = 4096
 )
 
-// lastServed is the greatest position that a reader has got from this process. A run begins after
+// lastServed is the greatest position that a reader has got from this process. A run starts after
 // it even if the clock stands still, as it does in virtual time.
 var lastServed atomic.Uint64
 
@@ -63,7 +63,7 @@ func numberingOfLevel8(first uint64) *numbering {
 }
 
 // withRun returns a numbering whose last run ends with the number last, and is followed by one that
-// begins with the number next.
+// starts with the number next.
 func (n *numbering) withRun(last, next, now uint64) *numbering {
 	after := *n
 	after.runs = slices.Clone(n.runs)
@@ -174,7 +174,7 @@ func decodeNumbering(data []byte) (*numbering, error) {
 	return n, in.Err()
 }
 
-// numbering returns the numbering of the history. The first call begins a run, and stores that.
+// numbering returns the numbering of the history. The first call starts a run, and stores that.
 func (h *history) numbering(ctx context.Context) (*numbering, error) {
 	if n := h.numbers.Load(); n != nil {
 		return n, nil
@@ -188,7 +188,7 @@ func (h *history) numbering(ctx context.Context) (*numbering, error) {
 	}
 	n, known, err := h.beginRun()
 	if err == nil {
-		err = errors.Join(h.store(n, known), h.s.AwaitStored(ctx))
+		err = errors.Join(h.store(n, known), h.queue.AwaitStored(ctx))
 	}
 	if err != nil {
 		return nil, err
@@ -199,10 +199,10 @@ func (h *history) numbering(ctx context.Context) (*numbering, error) {
 
 // beginRun returns the first numbering on this node. known is a number that has been used.
 func (h *history) beginRun() (_ *numbering, known uint64, _ error) {
-	state, _ := h.s.State()
+	state, _ := h.queue.State()
 	now := uint64(h.b.Clock().Wall() / 1000) //nolint:gosec // after 1970
 	now = max(now, lastServed.Load()+2)
-	stored := h.s.Cursor(h.id)
+	stored := h.queue.Numbering()
 	switch {
 	case stored == nil && state.Opening.Last == 0:
 		return newNumbering(state.First, now), 0, nil
@@ -223,6 +223,6 @@ func (h *history) beginRun() (_ *numbering, known uint64, _ error) {
 
 // store has a numbering stored with the next commit, together with a number that has been used.
 func (h *history) store(n *numbering, known uint64) error {
-	c := &cursor.Cursor{Position: max(known, n.trimmed, h.stored.Load()), Data: n.encode()}
-	return h.s.PutNumbering(h.opened, c)
+	c := &core.Cursor{Position: max(known, n.trimmed, h.stored.Load()), Data: n.encode()}
+	return h.queue.PutNumbering(h.opened, c)
 }

@@ -21,7 +21,7 @@ const (
 	FromLast                      // so many messages before the end, which may be none
 )
 
-// Start says where a page begins.
+// Start says where a page starts.
 type Start struct {
 	Kind   StartKind
 	Number uint64
@@ -105,7 +105,7 @@ func decodeRequest(data []byte) (r Request, err error) {
 	return r, in.Err()
 }
 
-// answerErrors are the errors that keep their identity in an answer, which begins with the index.
+// answerErrors are the errors that keep their identity in an answer, which starts with the index.
 var answerErrors = []error{nil, engine.ErrSessionBusy, errs.ErrNoSession, ErrBeyondEnd}
 
 // encodeAnswer returns err itself unless it is among answerErrors.

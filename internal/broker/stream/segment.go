@@ -109,7 +109,7 @@ func (ps *postings) find(filter string) (positions []uint64) {
 	return positions
 }
 
-// The topics that match a filter begin with its prefix, or are the parent of a "#" [MQTT-4.7.1-2].
+// The topics that match a filter start with its prefix, or are the parent of a "#" [MQTT-4.7.1-2].
 // A filter without wildcards is its own prefix and parent.
 
 func prefixOf(filter string) string {

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// The directory leads to all parts that have a match, also if topics are longer than their bounds.
+// The directory leads to all parts that have a match, even if topics are longer than their bounds.
 func TestPartsHaveAllMatches(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	for _, prefix := range []string{"", strings.Repeat("x", boundBytes-2) + "/"} {

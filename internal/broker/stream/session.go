@@ -11,9 +11,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/inproc"
-	"github.com/shoalmq/shoal/internal/broker/ownqueue"
-	"github.com/shoalmq/shoal/internal/broker/streamname"
-	"github.com/shoalmq/shoal/internal/broker/tenancy"
+	"github.com/shoalmq/shoal/internal/state/naming"
 )
 
 // A node makes sure that a history has its filters before it accepts a message for it. The owner
@@ -39,7 +37,7 @@ func (st *Store) Create(ctx context.Context, tenant string) error {
 // CreateFor is Create for only the streams that get a message, so its cost does not grow with the
 // other streams.
 func (st *Store) CreateFor(ctx context.Context, topic string) error {
-	tenant, own := tenancy.Split(topic)
+	tenant, own := naming.SplitTenant(topic)
 	if own == "" || own[0] == '$' { // behind the prefix of a tenant, a wildcard matches these
 		return st.Create(ctx, tenant)
 	}
@@ -60,7 +58,7 @@ func (st *Store) createAll(ctx context.Context, tenant string, names []string) e
 }
 
 func (st *Store) create(ctx context.Context, name, tenant string) error {
-	id := streamname.SessionID(name, tenant)
+	id := naming.StreamID(name, tenant)
 	s := st.sessionOf(id)
 	isDone := func() bool {
 		_, exists := st.ownerOf(id)
@@ -112,8 +110,8 @@ func (st *Store) applyFilters(ctx context.Context) error {
 	var running sync.WaitGroup
 	var failure atomic.Pointer[error]
 	slots := make(chan struct{}, atOnce)
-	for _, id := range st.b.OwnSessions(ownqueue.Stream, "") {
-		name, _, _ := streamname.SplitSession(id)
+	for _, id := range st.b.SystemSessions(naming.KindStream, "") {
+		name, _, _ := naming.SplitStreamID(id)
 		wanted, ok := st.Wanted(name)
 		filters := filtersOf(id, wanted)
 		hasAll := inproc.HasFilters(st.b, id, filters)
@@ -147,11 +145,11 @@ func (st *Store) sessionOf(id string) *session {
 }
 
 func filtersOf(id string, s Stream) []string {
-	_, tenant, _ := streamname.SplitSession(id)
+	_, tenant, _ := naming.SplitStreamID(id)
 	filters := []string{id}
 	for _, f := range s.Filters {
 		if tenant == "" || f[0] != '$' { // a tenant has no such topics
-			filters = append(filters, tenancy.Prefix(tenant)+f)
+			filters = append(filters, naming.TenantPrefix(tenant)+f)
 		}
 	}
 	return filters
@@ -160,16 +158,15 @@ func filtersOf(id string, s Stream) []string {
 // subscribe creates a session or brings it here, and gives it the filters that the nodes ask for.
 // With QoS 2, it recognises a message that its publisher repeats after a failover.
 func (st *Store) subscribe(ctx context.Context, id string, removesOthers bool) error {
-	name, _, _ := streamname.SplitSession(id)
+	name, _, _ := naming.SplitStreamID(id)
 	wanted, _ := st.Wanted(name)
-	sub, err := inproc.Subscribe(ctx, st.b, id, filtersOf(id, wanted), inproc.Options{
-		SubscribeOptions: engine.SubscribeOptions{Name: name, QoS: 2, RetainHandling: 2},
-		QueuedBytes:      wanted.room(), Idle: true, KeepsFilters: !removesOthers,
+	err := inproc.Claim(ctx, st.b, id, filtersOf(id, wanted), inproc.Options{
+		SubscribeOptions: engine.SubscribeOptions{Name: name, QoS: 2},
+		QueuedBytes:      wanted.room(), KeepsFilters: !removesOthers,
 	})
 	if err != nil {
 		return err
 	}
-	_ = sub.Close() // cannot fail
 	h, err := st.historyOf(ctx, id)
 	if err == nil { // before its first message, which a failure would otherwise give position 1
 		_, err = h.numbering(ctx)
@@ -191,7 +188,7 @@ func (st *Store) Fetch(ctx context.Context) error {
 	st.mu.Unlock()
 	var all []error
 	for id := range sessions {
-		_, tenant, _ := streamname.SplitSession(id)
+		_, tenant, _ := naming.SplitStreamID(id)
 		owner, exists := st.ownerOf(id)
 		if !exists && tenant != "" && st.b.Tenants().Policy(tenant).Deleted {
 			st.mu.Lock()

@@ -8,7 +8,7 @@ import (
 	core "github.com/shoalmq/shoal/internal/state/session"
 )
 
-// locate returns the position at which a page begins, or 0 for the oldest message. If it has found
+// locate returns the position at which a page starts, or 0 for the oldest message. If it has found
 // the positions of all messages for the page, it returns these too.
 func (h *history) locate(ctx context.Context, r *Request, last uint64,
 ) (from uint64, known []uint64, err error) {
@@ -19,7 +19,7 @@ func (h *history) locate(ctx context.Context, r *Request, last uint64,
 		return h.locateLast(ctx, r.Filter, r.Start.Number, last)
 	default:
 		from = r.Start.Number
-		if state, _ := h.s.State(); from > state.Last+1 {
+		if state, _ := h.queue.State(); from > state.Last+1 {
 			err = ErrBeyondEnd
 		}
 	}

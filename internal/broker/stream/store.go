@@ -14,8 +14,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
-	"github.com/shoalmq/shoal/internal/broker/ownqueue"
-	"github.com/shoalmq/shoal/internal/broker/streamname"
+	"github.com/shoalmq/shoal/internal/state/naming"
 	"github.com/shoalmq/shoal/topics"
 )
 
@@ -28,7 +27,7 @@ type Limits struct {
 // room returns the size at which the queue refuses messages, because its keeper is too far behind.
 func (l Limits) room() int { return int(l.Bytes + max(l.Bytes/8, 32<<20)) }
 
-// Stream is what the program has declared.
+// Stream is what the application has declared.
 type Stream struct {
 	Filters []string // sorted, without the prefix of a tenant
 	Limits
@@ -141,7 +140,7 @@ func (st *Store) readOnce(ctx context.Context, r *Request) (*Page, error) {
 // errorForMissing returns the error for a session that this node does not know. All serving nodes
 // know it before it has a message, because its filters need routes on all of them.
 func errorForMissing(id string) error {
-	if _, tenant, _ := streamname.SplitSession(id); tenant == "" {
+	if _, tenant, _ := naming.SplitStreamID(id); tenant == "" {
 		return errNotCreated
 	}
 	return errs.ErrNoSession
@@ -178,20 +177,20 @@ func (st *Store) readHere(ctx context.Context, r *Request) (*Page, error) {
 // historyOf returns the history of a session on this node. The error is ErrSessionBusy if the
 // session is elsewhere, or about to go to a node that has the stream.
 func (st *Store) historyOf(ctx context.Context, id string) (*history, error) {
-	name, _, _ := streamname.SplitSession(id)
+	name, _, _ := naming.SplitStreamID(id)
 	if _, ok := st.Wanted(name); !ok || !st.b.Serving() {
 		return nil, engine.ErrSessionBusy
 	}
-	s, err := st.b.OwnedSession(ctx, id)
+	q, err := st.b.OpenStream(ctx, id)
 	if err != nil {
 		return nil, err
 	}
-	state, _ := s.State()
+	state, _ := q.State()
 	st.mu.Lock()
 	defer st.mu.Unlock()
 	h := st.histories[id]
-	if h == nil || h.s != s || h.opened < state.Opening.Count {
-		h = newHistory(st, s, state.Opening.Count)
+	if h == nil || h.queue != q || h.opened < state.Opening.Count {
+		h = newHistory(st, id, q, state.Opening.Count)
 		st.histories[id] = h
 		st.unkept = append(st.unkept, h)
 		syncx.Notify(st.wake)
@@ -226,7 +225,7 @@ func (st *Store) Keep(ctx context.Context) {
 // findHistories gives each session of a stream on this node its history, and counts the histories
 // that have messages.
 func (st *Store) findHistories(ctx context.Context) {
-	for _, id := range st.b.OwnSessions(ownqueue.Stream, "") {
+	for _, id := range st.b.SystemSessions(naming.KindStream, "") {
 		if st.isKnown(id) {
 			continue
 		}
@@ -291,7 +290,7 @@ func (st *Store) Failure() error {
 		return nil
 	}
 	id := slices.Min(slices.Collect(maps.Keys(st.failures)))
-	name, _, _ := streamname.SplitSession(id)
+	name, _, _ := naming.SplitStreamID(id)
 	return fmt.Errorf("the stream %s cannot remove old messages or write its index: %w", name,
 		st.failures[id])
 }
@@ -306,8 +305,8 @@ type Usage struct {
 func (st *Store) Usage() map[string]Usage {
 	all := make(map[string]Usage)
 	for _, h := range st.allHistories() {
-		name, _, _ := streamname.SplitSession(h.id)
-		state, _ := h.s.State()
+		name, _, _ := naming.SplitStreamID(h.id)
+		state, _ := h.queue.State()
 		u := all[name]
 		u.Bytes += int64(state.Bytes)
 		if at := h.oldestAt.Load(); at != 0 {

@@ -8,10 +8,10 @@ import (
 	"github.com/shoalmq/shoal/internal/state/session"
 )
 
-// Expired messages must not take the room of others [MQTT-3.3.2-5]. Those in memory are removed
+// Expired messages must not take the space of others [MQTT-3.3.2-5]. Those in memory are removed
 // when their queue is full. Those in the store need a sweep, for which a publisher cannot wait. So
 // a full queue that may have some takes further messages, up to twice its limits. After the sweep
-// it drops the newest of these again, as far as there was no room for them.
+// it drops the newest of these again, as far as there was no space for them.
 
 // OfExpired returns a sweep that drops what has expired by now. Unless it fails, it tells the queue
 // when the next paged entry expires. Then it calls done.

@@ -27,6 +27,8 @@ type Set struct {
 	// pagedExpiry is a time before which no entry expires that has left memory during an Expired
 	// sweep.
 	pagedExpiry int64
+	// undroppable is the last entry that OfSurplus has had to pass, and so need not read again.
+	undroppable uint64
 }
 
 // All returns the running sweeps. s may be nil.
@@ -102,10 +104,10 @@ func (s *Set) Start(w *Sweep, paged *session.Paged) bool {
 	return true
 }
 
-// end ends the sweeps for which isOver returns true, and reports whether there were any.
-func (s *Set) end(err error, isOver func(*Sweep) bool) bool {
+// end ends the sweeps for which isOver returns true.
+func (s *Set) end(err error, isOver func(*Sweep) bool) {
 	if s == nil {
-		return false
+		return
 	}
 	var ended []*Sweep
 	s.list = slices.DeleteFunc(s.list, func(w *Sweep) bool {
@@ -120,16 +122,14 @@ func (s *Set) end(err error, isOver func(*Sweep) bool) bool {
 			w.Done(err)
 		}
 	}
-	return len(ended) > 0
 }
 
-// Abort ends all sweeps with an error, and reports whether there were any. s may be nil.
-func (s *Set) Abort(err error) bool { return s.end(err, func(*Sweep) bool { return true }) }
+// Abort ends all sweeps with an error. s may be nil.
+func (s *Set) Abort(err error) { s.end(err, func(*Sweep) bool { return true }) }
 
-// EndFinished ends the sweeps that have nothing more to do, and reports whether there were any. s
-// and paged may be nil.
-func (s *Set) EndFinished(paged *session.Paged) bool {
-	return s.end(nil, func(w *Sweep) bool {
+// EndFinished ends the sweeps that have nothing more to do. s and paged may be nil.
+func (s *Set) EndFinished(paged *session.Paged) {
+	s.end(nil, func(w *Sweep) bool {
 		if paged == nil || !w.isWanted() {
 			return true
 		}
@@ -146,17 +146,16 @@ func (s *Set) EndFinished(paged *session.Paged) bool {
 }
 
 // ReadFailed gives up the sweeps for which somebody waits, if the store stays unreadable. They end
-// with err. It reports whether there were any. s may be nil.
-func (s *Set) ReadFailed(now time.Time, err error) bool {
+// with err. s may be nil.
+func (s *Set) ReadFailed(now time.Time, err error) {
 	switch {
 	case s == nil:
 	case s.failedAt.IsZero():
 		s.failedAt = now
 	case now.Sub(s.failedAt) > timeout:
 		s.failedAt = time.Time{}
-		return s.end(err, func(w *Sweep) bool { return w.Kind == Ordered })
+		s.end(err, func(w *Sweep) bool { return w.Kind == Ordered })
 	}
-	return false
 }
 
 // ReadWorked ends a series of ReadFailed.
@@ -243,6 +242,6 @@ func (s *Set) PageOut(q *session.Session, mark session.Mark, now int64) bool {
 // AllPagedIn forgets what was known about the paged range, which has ended. s may be nil.
 func (s *Set) AllPagedIn() {
 	if s != nil {
-		s.summaries, s.excess, s.failedAt = nil, nil, time.Time{}
+		s.summaries, s.excess, s.failedAt, s.undroppable = nil, nil, time.Time{}, 0
 	}
 }

@@ -41,7 +41,7 @@ func TestHousekeepingYieldsAndRunsOnce(t *testing.T) {
 	require.Same(t, ordered, s.Due(q, false))
 
 	locked.Next, ordered.Next = 3, 3
-	require.True(t, s.EndFinished(q.Paged()))
+	s.EndFinished(q.Paged())
 	require.Equal(t, []*Sweep{locked}, s.All())
 	require.Zero(t, locked.Next, "it was asked for again")
 }
@@ -60,7 +60,8 @@ func TestExpiredEntriesAreTakenAndTheRestIsNotReadAgain(t *testing.T) {
 	require.Equal(t, []uint64{2}, s.Taken())
 	require.Nil(t, s.Due(q, false), "it waits for the store")
 	s.Deleted()
-	require.True(t, s.EndFinished(q.Paged()))
+	s.EndFinished(q.Paged())
+	require.Empty(t, s.All())
 	require.EqualValues(t, 300, q.Paged().FirstExpiry)
 
 	for now, want := range map[int64]bool{299: false, 300: true} {
@@ -79,9 +80,10 @@ func TestOnlyOrderedSweepsGiveUp(t *testing.T) {
 	s.Start(&Sweep{Kind: Unchecked}, q.Paged())
 	s.Start(&Sweep{Kind: Ordered, Done: func(err error) { got = err }}, q.Paged())
 	began, failure := time.Now(), errors.New("unreadable")
-	require.False(t, s.ReadFailed(began, failure))
-	require.False(t, s.ReadFailed(began.Add(timeout), failure))
-	require.True(t, s.ReadFailed(began.Add(timeout+1), failure))
+	s.ReadFailed(began, failure)
+	s.ReadFailed(began.Add(timeout), failure)
+	require.Len(t, s.All(), 2)
+	s.ReadFailed(began.Add(timeout+1), failure)
 	require.Equal(t, failure, got)
 	require.Len(t, s.All(), 1)
 }

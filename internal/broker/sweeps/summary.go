@@ -27,7 +27,7 @@ func (m *Summary) add(e *session.Entry) {
 }
 
 // summaryAt returns the summary that has the number from, or nil. It narrows through to the end of
-// that summary, or to the beginning of the next one.
+// that summary, or to the start of the next one.
 func (s *Set) summaryAt(from, through uint64) (*Summary, uint64) {
 	i, _ := slices.BinarySearchFunc(s.summaries, from, func(m Summary, seq uint64) int {
 		if m.numbers.Through < seq {

@@ -13,10 +13,8 @@
 package sweeps
 
 import (
-	"math"
-
 	"github.com/shoalmq/shoal/internal/base/metrics"
-	"github.com/shoalmq/shoal/internal/broker/health"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/session"
 )
@@ -63,17 +61,20 @@ const (
 	Excess
 	ForGroups
 	Locked
+	Oldest
+	Latest
 )
 
 // Sweep is one pass over a queue. Its functions are called with the session's lock held.
 type Sweep struct {
 	Kind   Kind
 	Reason metrics.DropReason
-	Cause  health.Cause // of its drops; may be zero
+	Cause  limits.Cause // of its drops; may be zero
 	Decide func(e *session.Entry) Fate
 	Skip   func(*Summary) bool // reports whether a page needs no reading; may be nil
 	Wanted func() bool         // reports whether to go on; may be nil
 	Done   func(err error)     // may be nil
+	Limit  func() session.Size // of the next page; nil means PageLen and PageBytes
 	// Next is the first number that remains. The Set moves it on.
 	Next uint64
 	// Tail has the entries in memory that wait for the first pass, so that they do not overtake
@@ -87,6 +88,14 @@ type Sweep struct {
 // Yields reports whether the sweep is housekeeping.
 func (w *Sweep) Yields() bool { return w.Kind >= Expired }
 
+// PageLimit returns the limit of the next page.
+func (w *Sweep) PageLimit() session.Size {
+	if w.Limit != nil {
+		return w.Limit()
+	}
+	return session.Size{Len: PageLen, Bytes: PageBytes}
+}
+
 func (w *Sweep) isWanted() bool { return w.Wanted == nil || w.Wanted() }
 
 // Chosen has reserved entries, and the fate of each.
@@ -95,12 +104,7 @@ type Chosen struct {
 	Fates   []Fate
 }
 
-// ChooseInMemory applies the sweep to all entries in memory, whether it runs or not.
-func (w *Sweep) ChooseInMemory(q *session.Session) Chosen {
-	return w.ChooseWithin(q, fsm.Range{Through: math.MaxUint64})
-}
-
-// ChooseWithin is ChooseInMemory for the entries with some numbers.
+// ChooseWithin applies the sweep, whether it runs or not, to some of the entries in memory.
 func (w *Sweep) ChooseWithin(q *session.Session, numbers fsm.Range) Chosen {
 	return w.choose(q, numbers, func(uint64) bool { return true })
 }

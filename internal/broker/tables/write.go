@@ -23,7 +23,7 @@ func unavailable(reason string, cause error) error {
 	return &errs.Error{ReasonCode: packets.ServerUnavailable, Reason: reason, Err: cause}
 }
 
-// AwaitWritable returns when a write can begin, or an error if it cannot soon.
+// AwaitWritable returns when a write can start, or an error if it cannot soon.
 func (s *Service) AwaitWritable(ctx context.Context) error {
 	if err := s.awaitStart(ctx); err != nil {
 		return err
@@ -66,7 +66,7 @@ func (s *Service) Write(ctx context.Context, name string, changes []table.Change
 	case errors.Is(r.refusal, table.ErrLimit):
 		return 0, s.quotaExceeded(r.refusal, "delete records, or raise {WithTableLimit}")
 	case errors.Is(r.refusal, table.ErrNoRoom):
-		return 0, s.quotaExceeded(r.refusal, "no record can be added until there is room")
+		return 0, s.quotaExceeded(r.refusal, "no record can be added until there is space")
 	case r.refusal != nil:
 		return 0, r.refusal
 	}
@@ -99,7 +99,7 @@ func apply(state *table.State, command *codec.Reader) (r result, ops []kv.Op) {
 }
 
 // commit makes a write within the limit of the tables. It repeats the write if the record of the
-// clock has come in between, and has taken the last room.
+// clock has come in between, and has taken the last space.
 func (s *Service) commit(ctx context.Context, w *table.Write) (result, error) {
 	write := s.replicate
 	if s.cl == nil {

@@ -48,8 +48,7 @@ func openBacklogs(t *testing.T, wanted selection) {
 			if !wanted(commit, set) {
 				continue
 			}
-			t.Run(commit+"/"+name, func(t *testing.T) {
-				t.Parallel()
+			set.run(t, commit+"/"+name, func(t *testing.T) {
 				dir := t.TempDir()
 				extract(t, filepath.Join("testdata", commit, name+".tar.zst"), dir)
 				findEverything(t, set.start(t, dir).brokers, commit)
@@ -78,8 +77,7 @@ func restoreBacklogs(t *testing.T, wanted selection) {
 			if !wanted(commit, set) {
 				continue
 			}
-			t.Run(commit+"/"+name, func(t *testing.T) {
-				t.Parallel()
+			set.run(t, commit+"/"+name, func(t *testing.T) {
 				b := set.start(t, t.TempDir()).brokers
 				_, err := b[0].Restore(t.Context(), bytes.NewReader(data), shoal.BackupOptions{})
 				require.NoError(t, err)

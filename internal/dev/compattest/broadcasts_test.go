@@ -18,8 +18,8 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// This file expects the broadcasts that sleeping sessions share, as releases since bb93a724 store
-// them. record_broadcasts_test.go writes them.
+// This file expects the broadcasts that hibernating sessions share, as releases since bb93a724
+// store them. record_broadcasts_test.go writes them.
 
 var broadcastSets = []dataSet{
 	{name: "broadcasts-bolt", store: "bolt"},
@@ -44,8 +44,7 @@ func openBroadcasts(t *testing.T, wanted selection) {
 			if !wanted(commit, set) {
 				continue
 			}
-			t.Run(commit+"/"+set.name, func(t *testing.T) {
-				t.Parallel()
+			set.run(t, commit+"/"+set.name, func(t *testing.T) {
 				dir := t.TempDir()
 				extract(t, filepath.Join("testdata", commit, set.name+".tar.zst"), dir)
 				// Each CONNECT waits for the end of a session, and all those end at once.
@@ -82,8 +81,7 @@ func restoreBroadcasts(t *testing.T, wanted selection) {
 			if !wanted(commit, set) {
 				continue
 			}
-			t.Run(commit+"/"+name, func(t *testing.T) {
-				t.Parallel()
+			set.run(t, commit+"/"+name, func(t *testing.T) {
 				b := set.start(t, t.TempDir()).brokers
 				_, err := b[0].Restore(t.Context(), bytes.NewReader(data), shoal.BackupOptions{})
 				require.NoError(t, err)
@@ -94,7 +92,7 @@ func restoreBroadcasts(t *testing.T, wanted selection) {
 	}
 }
 
-// listener is an absent device that has subscribed to the broadcasts. Its number decides its kind.
+// listener is an offline device that has subscribed to the broadcasts. Its number decides its kind.
 type listener int
 
 // The kinds of listeners.

@@ -23,7 +23,7 @@ var releases string
 // Releases returns the released commits, oldest first.
 func Releases() []string { return Lines(releases) }
 
-// Lines returns the lines of text that are neither empty nor comments, which begin with #.
+// Lines returns the lines of text that are neither empty nor comments, which start with #.
 func Lines(text string) (lines []string) {
 	for line := range strings.Lines(text) {
 		line = strings.TrimSpace(line)

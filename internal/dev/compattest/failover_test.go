@@ -8,17 +8,16 @@ import (
 	"log/slog"
 	"path/filepath"
 	"testing"
-	"testing/synctest"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/dev/compattest"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/packets"
 )
 
-// failoverSets are from the middle of a failover. The sessions of absent devices have new owners,
+// failoverSets are from the middle of a failover. The sessions of offline devices have new owners,
 // but their subscriptions are still known only as the routes of the failed node.
 var failoverSets = []dataSet{
 	{name: "failover-log", nodes: 3, crashed: true},
@@ -33,17 +32,12 @@ func deviceName(i int) string { return fmt.Sprint("device-", i) }
 // TestStoredFailover finds each device's session, with its message and its subscriptions.
 func TestStoredFailover(t *testing.T) {
 	t.Parallel()
-	for _, commit := range compattest.Releases()[5:] {
+	for _, commit := range longtest.Some(t, 1, compattest.Releases()[5:]) {
 		for _, set := range failoverSets {
-			t.Run(commit+"/"+set.name, func(t *testing.T) {
-				t.Parallel()
+			set.run(t, commit+"/"+set.name, func(t *testing.T) {
 				dir := t.TempDir()
 				extract(t, filepath.Join("testdata", commit, set.name+".tar.zst"), dir)
-				today := time.Now()
-				synctest.Test(t, func(t *testing.T) { // so that a busy machine costs no lease
-					time.Sleep(time.Until(today))
-					checkDevices(t, set.start(t, dir).brokers)
-				})
+				checkDevices(t, set.start(t, dir).brokers)
 			})
 		}
 	}

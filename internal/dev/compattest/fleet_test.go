@@ -28,10 +28,10 @@ import (
 	"github.com/shoalmq/shoal/storage/redis"
 )
 
-// fleetSets have the sleeping sessions of absent devices. The brokers were killed after they had
-// made the first commit of a broadcast. With Redis, and before 1d6232fe, only some devices have it
-// then. Otherwise it is in the list of broadcasts, and in no queue. The sets with nodes and Redis
-// also have the lease of the killed cluster.
+// fleetSets have the hibernating sessions of offline devices. The brokers were killed after they
+// had made the first commit of a broadcast. With Redis, and before 1d6232fe, only some devices have
+// it then. Otherwise it is in the fan-out log, and in no queue. The sets with nodes and Redis also
+// have the lease of the killed cluster.
 var fleetSets = map[string]dataSet{
 	"fleet-bolt":             {store: "bolt", crashed: true},
 	"fleet-redis":            {store: "redis", crashed: true},
@@ -57,10 +57,9 @@ const (
 func TestStoredFleet(t *testing.T) {
 	t.Parallel()
 	sets := longtest.Cases(t, fleetSets, "fleet-bolt", "fleet-cluster-snapshot", "fleet-cluster-redis")
-	for _, commit := range compattest.Releases()[6:] {
+	for _, commit := range longtest.Some(t, 1, compattest.Releases()[6:]) {
 		for name, set := range sets {
-			t.Run(commit+"/"+name, func(t *testing.T) {
-				t.Parallel()
+			set.run(t, commit+"/"+name, func(t *testing.T) {
 				dir := t.TempDir()
 				extract(t, filepath.Join("testdata", commit, name+".tar.zst"), dir)
 				want, err := os.ReadFile(filepath.Join(dir, reachedFile))
@@ -135,7 +134,7 @@ func TestRecordFleet(t *testing.T) {
 	}
 }
 
-// fillFleet leaves absent devices on one node, with a message of their own between two broadcasts.
+// fillFleet leaves offline devices on one node, with a message of their own between two broadcasts.
 func fillFleet(t *testing.T, b brokers) {
 	t.Helper()
 	var wg sync.WaitGroup
@@ -162,7 +161,7 @@ func fillFleet(t *testing.T, b brokers) {
 // held back by the gate, or by slow disks if the sessions are in the replicated log.
 func interruptBroadcast(t *testing.T, set dataSet, r running, g *gate, dir string) {
 	t.Helper()
-	// With one thread, the routing ends before the first portion begins, so that portion is full.
+	// With one thread, the routing ends before the first portion starts, so that portion is full.
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	isStored := g.closed.Load
 	if set.store == "" {

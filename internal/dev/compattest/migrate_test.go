@@ -24,8 +24,7 @@ func TestRestartAfterMigration(t *testing.T) {
 		if set.name != "cluster-snapshot" && set.name != "cluster-log" && set.name != "cluster-bolt" {
 			continue
 		}
-		t.Run(set.name, func(t *testing.T) {
-			t.Parallel()
+		set.run(t, set.name, func(t *testing.T) {
 			dir := t.TempDir()
 			extract(t, filepath.Join("testdata", compattest.Releases()[0], set.name+".tar.zst"), dir)
 			r := set.start(t, dir)

@@ -2,24 +2,38 @@
 
 package compattest_test
 
-import "testing"
+import (
+	"slices"
+	"testing"
 
-func olderSets(commit string, s dataSet) bool { return !quickSets(commit, s) && !withRedis(commit, s) }
+	"github.com/shoalmq/shoal/internal/dev/compattest"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
+)
 
-func TestStoredDataOfOlderReleases(t *testing.T) { openDataSets(t, olderSets) }
+// olderSets selects the data sets of the earlier releases that need no server. Each quick test
+// opens two of these releases.
+func olderSets(t *testing.T) selection {
+	releases := compattest.Releases()
+	opened := longtest.Some(t, 2, releases[:len(releases)-1])
+	return func(commit string, s dataSet) bool {
+		return slices.Contains(opened, commit) && s.store != "redis"
+	}
+}
 
-func TestStoredBacklogsOfOlderReleases(t *testing.T) { openBacklogs(t, olderSets) }
+func TestStoredDataOfOlderReleases(t *testing.T) { openDataSets(t, olderSets(t)) }
 
-func TestStoredTenantsOfOlderReleases(t *testing.T) { openTenants(t, olderSets) }
+func TestStoredBacklogsOfOlderReleases(t *testing.T) { openBacklogs(t, olderSets(t)) }
 
-func TestStoredBackupOfOlderReleases(t *testing.T) { restoreBacklogs(t, olderSets) }
+func TestStoredTenantsOfOlderReleases(t *testing.T) { openTenants(t, olderSets(t)) }
 
-func TestStoredBackupWithTenantsOfOlderReleases(t *testing.T) { restoreTenants(t, olderSets) }
+func TestStoredBackupOfOlderReleases(t *testing.T) { restoreBacklogs(t, olderSets(t)) }
 
-func TestStoredStreamsOfOlderReleases(t *testing.T) { openStreams(t, olderSets) }
+func TestStoredBackupWithTenantsOfOlderReleases(t *testing.T) { restoreTenants(t, olderSets(t)) }
 
-func TestStoredBackupWithStreamsOfOlderReleases(t *testing.T) { restoreStreams(t, olderSets) }
+func TestStoredStreamsOfOlderReleases(t *testing.T) { openStreams(t, olderSets(t)) }
 
-func TestStoredBroadcastsOfOlderReleases(t *testing.T) { openBroadcasts(t, olderSets) }
+func TestStoredBackupWithStreamsOfOlderReleases(t *testing.T) { restoreStreams(t, olderSets(t)) }
 
-func TestStoredBackupWithBroadcastsOfOlderReleases(t *testing.T) { restoreBroadcasts(t, olderSets) }
+func TestStoredBroadcastsOfOlderReleases(t *testing.T) { openBroadcasts(t, olderSets(t)) }
+
+func TestStoredBackupWithBroadcastsOfOlderReleases(t *testing.T) { restoreBroadcasts(t, olderSets(t)) }

@@ -79,7 +79,7 @@ func fillBroadcasts(t *testing.T, b brokers) {
 	c.Disconnect()
 }
 
-// awaitSleep waits until the sessions of absent clients sleep. Nothing shows that.
+// awaitSleep waits until the sessions of offline clients sleep. Nothing shows that.
 func awaitSleep() { time.Sleep(4 * time.Second) }
 
 func (l listener) subscribe(t *testing.T, b brokers) {

@@ -110,7 +110,7 @@ func (h *historian) fillReaders(t *testing.T, o owner) {
 	c.Connect(clean)
 	c.Disconnect()
 
-	// These two have got no message, so only their positions say where they have begun.
+	// These two have got no message, so only their positions say where they have started.
 	c = h.login(t, 2, o.user, "latest", false)
 	c.Subscribe(1, newReadings)
 	c.Disconnect()

@@ -5,18 +5,20 @@ package compattest_test
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/dev/compattest"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 )
 
-// Nodes that share Redis need no directory: a new cluster begins with what the store has.
+// Nodes that share Redis need no directory: a new cluster starts with what the store has.
 func TestSharedStoreWithoutTheLog(t *testing.T) {
 	t.Parallel()
 	set := dataSet{name: "cluster-redis-stopped", store: "redis", nodes: 3}
-	for _, commit := range compattest.Releases() {
+	for _, commit := range longtest.Some(t, 1, compattest.Releases()) {
 		t.Run(commit, func(t *testing.T) {
 			t.Parallel()
 			dir := t.TempDir()
@@ -34,22 +36,29 @@ func TestSharedStoreWithoutTheLog(t *testing.T) {
 	}
 }
 
-func withRedis(_ string, s dataSet) bool { return s.store == "redis" }
+// withRedis selects the data sets in Redis. The quick tests open only those of the latest release.
+func withRedis(t *testing.T) selection {
+	releases := compattest.Releases()
+	opened := longtest.Or(t, releases[len(releases)-1:], releases)
+	return func(commit string, s dataSet) bool {
+		return s.store == "redis" && slices.Contains(opened, commit)
+	}
+}
 
-func TestStoredDataInRedis(t *testing.T) { openDataSets(t, withRedis) }
+func TestStoredDataInRedis(t *testing.T) { openDataSets(t, withRedis(t)) }
 
-func TestStoredBacklogsInRedis(t *testing.T) { openBacklogs(t, withRedis) }
+func TestStoredBacklogsInRedis(t *testing.T) { openBacklogs(t, withRedis(t)) }
 
-func TestStoredTenantsInRedis(t *testing.T) { openTenants(t, withRedis) }
+func TestStoredTenantsInRedis(t *testing.T) { openTenants(t, withRedis(t)) }
 
-func TestStoredBackupIntoRedis(t *testing.T) { restoreBacklogs(t, withRedis) }
+func TestStoredBackupIntoRedis(t *testing.T) { restoreBacklogs(t, withRedis(t)) }
 
-func TestStoredBackupWithTenantsIntoRedis(t *testing.T) { restoreTenants(t, withRedis) }
+func TestStoredBackupWithTenantsIntoRedis(t *testing.T) { restoreTenants(t, withRedis(t)) }
 
-func TestStoredStreamsInRedis(t *testing.T) { openStreams(t, withRedis) }
+func TestStoredStreamsInRedis(t *testing.T) { openStreams(t, withRedis(t)) }
 
-func TestStoredBackupWithStreamsIntoRedis(t *testing.T) { restoreStreams(t, withRedis) }
+func TestStoredBackupWithStreamsIntoRedis(t *testing.T) { restoreStreams(t, withRedis(t)) }
 
-func TestStoredBroadcastsInRedis(t *testing.T) { openBroadcasts(t, withRedis) }
+func TestStoredBroadcastsInRedis(t *testing.T) { openBroadcasts(t, withRedis(t)) }
 
-func TestStoredBackupWithBroadcastsIntoRedis(t *testing.T) { restoreBroadcasts(t, withRedis) }
+func TestStoredBackupWithBroadcastsIntoRedis(t *testing.T) { restoreBroadcasts(t, withRedis(t)) }

@@ -13,6 +13,8 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -42,7 +44,7 @@ type dataSet struct {
 	crashed  bool   // the files are as after kill -9, otherwise as after Shutdown
 	memory   bool   // the replicated log was only in memory
 	first    bool   // only the first release could write it
-	// disposable nodes are identical replicas, without a directory.
+	// disposable nodes are stateless replicas, without a directory.
 	disposable bool
 	options    []shoal.Option
 	// wrap, if it is set, returns what the brokers get in place of their store.
@@ -97,8 +99,7 @@ func openDataSets(t *testing.T, wanted selection) {
 				(i < len(releases)-1 || set.first) {
 				continue
 			}
-			t.Run(commit+"/"+set.name, func(t *testing.T) {
-				t.Parallel()
+			set.run(t, commit+"/"+set.name, func(t *testing.T) {
 				dir := t.TempDir()
 				extract(t, file, dir)
 				b := set.start(t, dir).brokers
@@ -133,6 +134,23 @@ func restoreStore(t *testing.T, node *shoal.Broker, path string) {
 	require.NoError(t, errors.Join(err, single.Shutdown(t.Context())))
 	_, err = node.Restore(t.Context(), &backup, shoal.BackupOptions{KeepSessions: true})
 	require.NoError(t, err)
+}
+
+// run runs a parallel subtest. A cluster that needs no server runs in virtual time, because in real
+// time its nodes lose their leases when the disk or the CPU of a busy machine stalls.
+func (s dataSet) run(t *testing.T, name string, test func(t *testing.T)) {
+	t.Run(name, func(t *testing.T) {
+		t.Parallel()
+		if s.nodes == 0 || s.store == "redis" {
+			test(t)
+			return
+		}
+		today := time.Now()
+		synctest.Test(t, func(t *testing.T) {
+			time.Sleep(time.Until(today)) // the data has real dates
+			test(t)
+		})
+	})
 }
 
 // running is what start has started.

@@ -55,8 +55,7 @@ func openStreams(t *testing.T, wanted selection) {
 			if !wanted(commit, set) {
 				continue
 			}
-			t.Run(commit+"/"+set.name, func(t *testing.T) {
-				t.Parallel()
+			set.run(t, commit+"/"+set.name, func(t *testing.T) {
 				dir := t.TempDir()
 				extract(t, filepath.Join("testdata", commit, set.name+".tar.zst"), dir)
 				first := startHistory(t, set, dir, owners[0])
@@ -87,8 +86,7 @@ func restoreStreams(t *testing.T, wanted selection) {
 			if !wanted(commit, set) {
 				continue
 			}
-			t.Run(commit+"/"+name, func(t *testing.T) {
-				t.Parallel()
+			set.run(t, commit+"/"+name, func(t *testing.T) {
 				h := startHistory(t, set, t.TempDir())
 				_, err := h.brokers[0].Restore(t.Context(), bytes.NewReader(data), shoal.BackupOptions{})
 				require.NoError(t, err)
@@ -121,7 +119,7 @@ func (o owner) prefix() string {
 const (
 	// readingCount is the number of each owner's readings, which come from sensorCount devices in turn.
 	readingCount, sensorCount = 40, 4
-	// lateCount is how many readings before the end the second handler begins.
+	// lateCount is how many readings before the end the second handler starts.
 	lateCount = 3
 	// logCount is the number of each owner's lines in the stream "logs", which keeps only some.
 	logCount = 30
@@ -362,7 +360,7 @@ func (h *historian) find(t *testing.T, o owner) {
 		c.Disconnect()
 	}
 
-	// The same offset again is no wish to begin anew.
+	// The same offset again is no wish to start anew.
 	c := h.login(t, 0, o.user, "offset", true)
 	c.SubscribeWith(subscribeWithOffset())
 	for i := o.read; i < end; i++ {
@@ -491,7 +489,7 @@ func (h *historian) findLimits(t *testing.T) {
 	}
 	require.True(t, h.brokers.dial(t, 0, packets.V5).TryConnect(loginOf("net", "net")).ReasonCode.IsError())
 
-	// The absent client has two messages, and room for one more.
+	// The offline client has two messages, and space for one more.
 	pub := h.visit(t, 0, "tom", "commander")
 	for _, payload := range []string{"third", "dropped"} {
 		pub.Publish(1, "commands", payload)

@@ -52,8 +52,7 @@ func openTenants(t *testing.T, wanted selection) {
 			if !wanted(commit, set) {
 				continue
 			}
-			t.Run(commit+"/"+set.name, func(t *testing.T) {
-				t.Parallel()
+			set.run(t, commit+"/"+set.name, func(t *testing.T) {
 				dir := t.TempDir()
 				extract(t, filepath.Join("testdata", commit, set.name+".tar.zst"), dir)
 				startPlatform(t, set, dir).find(t)
@@ -74,8 +73,7 @@ func restoreTenants(t *testing.T, wanted selection) {
 			if !wanted(commit, set) {
 				continue
 			}
-			t.Run(commit+"/"+name, func(t *testing.T) {
-				t.Parallel()
+			set.run(t, commit+"/"+name, func(t *testing.T) {
 				p := startPlatform(t, set, t.TempDir())
 				_, err := p.brokers[0].Restore(t.Context(), bytes.NewReader(data), shoal.BackupOptions{})
 				require.NoError(t, err)
@@ -276,6 +274,7 @@ func (p *platform) findTenants(t *testing.T, o *observed) {
 	}
 	for n, user := range []string{"bob", "ann"} {
 		c := p.login(t, n, user, "pump")
+		require.Equal(t, packets.Success, c.Ack.ReasonCode, user)
 		require.True(t, c.Ack.SessionPresent, user)
 		expect(t, c, 1, "commands", "for "+user)
 		c.Subscribe(1, "state")

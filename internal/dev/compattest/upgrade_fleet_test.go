@@ -11,9 +11,9 @@ import (
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
 )
 
-// TestUpgradeWithAFleet replaces the nodes one by one while absent devices get messages for all,
-// and takes the first node back once. Then the new version stops a node and restarts all, so that it
-// reads what both have stored.
+// TestUpgradeWithAFleet replaces the nodes one by one while offline devices get messages for all,
+// and takes the first node back once. Then the new version stops a node and restarts all, so that
+// it reads what both have stored.
 func TestUpgradeWithAFleet(t *testing.T) {
 	releases := compattest.Releases()
 	released, current := buildRelease(t, releases[len(releases)-1]), build(t, "../../..")

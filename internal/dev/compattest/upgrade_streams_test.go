@@ -118,7 +118,7 @@ func (r *streamRoll) goOn(node int) {
 }
 
 // addReader subscribes a client to what is published from now on, and gives it its first messages.
-// If it loses its position later, it begins at the end again, and so misses messages.
+// If it loses its position later, it starts at the end again, and so misses messages.
 func (r *streamRoll) addReader(node int, id string) {
 	c := r.client(r.t, node, id, false)
 	c.Subscribe(1, "$stream/readings/$from=latest")

@@ -111,9 +111,13 @@ func buildRelease(t *testing.T, commit string) (program string) {
 	return build(t, checkoutRelease(t, commit))
 }
 
+// build builds the server of a source tree. In the first releases, that was an example.
 func build(t *testing.T, tree string) (program string) {
 	t.Helper()
-	return buildFrom(t, tree, "./examples/cluster")
+	if _, err := os.Stat(filepath.Join(tree, "cmd", "shoal")); err != nil {
+		return buildFrom(t, tree, "./examples/cluster")
+	}
+	return buildFrom(t, tree, "./cmd/shoal")
 }
 
 // buildFrom builds a package or a file with the version of Shoal that is in tree.

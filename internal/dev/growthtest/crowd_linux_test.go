@@ -152,7 +152,7 @@ func (a api) unsubscribeAll(n int, format string) {
 func (a api) unsubscribeWithAQueue(n int) { a.unsubscribeAll(n, values) }
 func (a api) leaveGroupsWithAQueue(n int) { a.unsubscribeAll(n, "$share/workers/"+values) }
 
-// reversedAcks leaves a message unanswered in each round. The rounds begin when such a message has
+// reversedAcks leaves a message unanswered in each round. The rounds start when such a message has
 // outlasted all packet identifiers, because otherwise only the large run would get so far.
 func (a api) reversedAcks(n int) {
 	c, gateway := a.connectWith(persistent("backend"), "site/#"), a.connect("gateway")

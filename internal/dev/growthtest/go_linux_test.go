@@ -9,11 +9,13 @@ import (
 	"fmt"
 	"iter"
 	"math"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
@@ -76,6 +78,7 @@ func goRows() (rows []row) {
 	add("batch", 5000, api.publishBatch)
 	add("subscribe", 500, func(a api, n int) { a.repeat(func() { a.subscribe(n) }) })
 	add("request", 2000, api.request)
+	add("request-matching", 500, api.requestMatching)
 	add("send", 500, api.send)
 	add("retained", 5000, api.retained)
 	add("delete-retained", 5000, api.deleteRetained)
@@ -160,6 +163,30 @@ func (a api) request(n int) {
 	a.each(n, func(i int) error {
 		_, err := a.b.Request(a.ctx, valueOf(i))
 		return err
+	})
+}
+
+// requestMatching has n requests open at once, whose replies come in a random order.
+func (a api) requestMatching(n int) {
+	sub := a.subscription("devices/+/request")
+	var open sync.WaitGroup
+	a.measure(func() {
+		for i := range n {
+			reply := fmt.Sprintf("devices/%d/reply", i)
+			request := shoal.Message{TopicName: fmt.Sprintf("devices/%d/request", i)}
+			open.Go(func() {
+				_, err := a.b.RequestMatching(a.ctx, request, "devices/+/reply",
+					func(m shoal.Message) bool { return m.TopicName == reply })
+				assert.NoError(a, err)
+			})
+			_, err := sub.Next(a.ctx)
+			require.NoError(a, err)
+		}
+		for _, i := range rand.Perm(n) {
+			reply := shoal.Message{TopicName: fmt.Sprintf("devices/%d/reply", i)}
+			require.NoError(a, a.b.Publish(a.ctx, reply))
+		}
+		open.Wait()
 	})
 }
 

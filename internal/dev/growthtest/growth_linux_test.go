@@ -16,6 +16,7 @@ import (
 	"testing"
 	"text/tabwriter"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/dev/loadtest/procstat"
@@ -26,7 +27,7 @@ import (
 )
 
 var (
-	runs     = flag.Int("growth", 0, "measure each row, and take the median of at least so many `runs`")
+	runs     = flag.Int("growth", 0, "measure each row, and take the median of so many `runs`")
 	scale    = flag.Int("scale", 1, "`factor` for the usual size of each row")
 	profiles = flag.String("profiles", "", "`directory` for a processor profile of each row")
 	once     = flag.Bool("once", false, "run the chosen variants in this process, and print their costs")
@@ -138,8 +139,9 @@ func (v variant) cost(t *testing.T) (cost float64, unit string) {
 	return cost, unit
 }
 
-// mostGrowth is how much a cost may grow for ten times the work.
-const mostGrowth = 12
+// maxGrowth is how much a cost may grow for ten times the work. Ten times the data also misses the
+// processor's caches more often, so a linear cost can grow by well over ten, while a scan gives 100.
+const maxGrowth = 25
 
 // series has the results of the runs of a row.
 type series struct {
@@ -148,22 +150,12 @@ type series struct {
 	unit                 string
 }
 
-// isClear reports whether the runs on one side of mostGrowth outnumber the others by lead.
-func (s *series) isClear(lead int) bool {
-	above := 0
-	for _, growth := range s.growth {
-		above += cmp.Compare(growth, mostGrowth)
-	}
-	return max(above, -above) >= lead
-}
-
 // measureRow measures a row at its size, at ten times that, and beside its references. The runs
-// take turns, since the speed of a machine drifts. A row whose runs disagree about mostGrowth gets
-// up to seven times as many. ok is false if the row was skipped.
+// take turns, since the speed of a machine drifts. ok is false if the row was skipped.
 func measureRow(t *testing.T, row row) (s series, ok bool) {
 	s.beside = make([][]float64, len(row.beside))
 	variants := row.variants()
-	for i := 0; i < 7**runs && !s.isClear(*runs); i++ {
+	for range *runs {
 		usual, unit := variants[0].cost(t)
 		large, _ := variants[1].cost(t)
 		if usual == 0 || large == 0 {
@@ -172,10 +164,8 @@ func measureRow(t *testing.T, row row) (s series, ok bool) {
 		s.usual, s.large, s.unit = append(s.usual, usual), append(s.large, large), unit
 		s.growth = append(s.growth, large/usual)
 		for j, ref := range variants[2:] {
-			if i < *runs {
-				plain, _ := ref.cost(t)
-				s.beside[j] = append(s.beside[j], plain)
-			}
+			plain, _ := ref.cost(t)
+			s.beside[j] = append(s.beside[j], plain)
 		}
 	}
 	return s, true
@@ -222,18 +212,19 @@ func TestGrowth(t *testing.T) {
 			if !ok {
 				return
 			}
-			text := fmt.Sprintf("%s\t%d\t%.1f %s\t%.1f %[4]s\t%[6]d",
-				row.name, row.size, median(s.usual), s.unit, median(s.large), len(s.growth))
+			text := fmt.Sprintf("%s\t%d\t%.1f %s\t%.1f %[4]s",
+				row.name, row.size, median(s.usual), s.unit, median(s.large))
 			t.Log(text)
+			assert.LessOrEqual(t, median(s.growth), float64(maxGrowth), "look for a scan in its profile")
 			grown = append(grown, line{median(s.growth), text})
 			for i, ref := range row.beside {
 				if plain := median(s.beside[i]); plain > 0 {
 					compared = append(compared,
-						line{median(s.large[:*runs]) / plain, row.name + "\t" + ref.name})
+						line{median(s.large) / plain, row.name + "\t" + ref.name})
 				}
 			}
 		})
 	}
-	report("Growth\tRow\tSize\tCost\tAt ten times the size\tRuns", grown)
+	report("Growth\tRow\tSize\tCost\tAt ten times the size", grown)
 	report("Ratio\tRow\tDivided by", compared)
 }

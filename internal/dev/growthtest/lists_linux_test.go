@@ -68,7 +68,7 @@ func readPages[T any](r *run, n int, read func(shoal.Paging) (shoal.Page[T], err
 	})
 }
 
-// sortedClients lists connected clients. Of absent clients, only a large run would find some
+// sortedClients lists connected clients. Of offline clients, only a large run would find some
 // asleep, because it takes longer to prepare.
 func sortedClients(r *run, n int) {
 	a := r.start()

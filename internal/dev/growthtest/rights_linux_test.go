@@ -12,7 +12,8 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// rightsRows returns the rows for changes of rights, and for long lists of access rules.
+// rightsRows returns the rows for changes of permissions, and for long lists of access
+// rules.
 func rightsRows() []row {
 	return []row{
 		{"http-change-users", 200, on(inMemory+withUsers, changeUsers), nil},

@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/shoalmq/shoal/internal/base/secrets"
+	"github.com/shoalmq/shoal/internal/base/clusterapi"
 	"github.com/shoalmq/shoal/internal/testkit/programtest"
 )
 
@@ -22,8 +22,8 @@ func TestAdvertise(t *testing.T) {
 	port, advertised := fmt.Sprint(ports[0]), fmt.Sprint(ports[1])
 	m.args = append(slices.Clone(m.args), "-bind-ip", "0.0.0.0", "-advertise", "localhost", "-http",
 		":"+port, "-log-level", "debug", "-raft-log-level", "debug")
-	m.Process = binary.StartIn(t, t.TempDir(),
-		[]string{"SHOAL_CLUSTER_ADVERTISE_PORT=" + advertised, "SHOAL_CLUSTER_SECRET=" + secrets.New()}, m.args...)
+	m.Process = shoal.StartIn(t, t.TempDir(),
+		[]string{"SHOAL_CLUSTER_ADVERTISE_PORT=" + advertised, "SHOAL_CLUSTER_SECRET=" + clusterapi.NewSecret()}, m.args...)
 	m.Await(t, started)
 	m.Await(t, "gossip=127.0.0.1:"+advertised+" ")
 	m.Await(t, "DBG [INFO]  entering follower state")

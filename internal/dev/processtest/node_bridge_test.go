@@ -62,9 +62,9 @@ func TestConfWithBridge(t *testing.T) {
 		"SHOAL_MQTT_QUIC=", "SHOAL_CLUSTER_RAFT_BOOTSTRAP=true",
 	}
 	conf := "--conf=./config/conf.yml"
-	require.Zero(t, binary.StartIn(t, dir, env, conf, "--check").Exit(t))
+	require.Zero(t, shoal.StartIn(t, dir, env, conf, "--check").Exit(t))
 
-	running := binary.StartIn(t, dir, env, conf)
+	running := shoal.StartIn(t, dir, env, conf)
 	running.Await(t, "kafka-options.required-acks is 0")
 	running.Await(t, "bridge to Kafka")
 	running.Await(t, started)

@@ -50,7 +50,6 @@ const withoutCluster = "single"
 func startSingle(t *testing.T) *proxied {
 	t.Helper()
 	p := &proxied{processes: newProcesses(t)}
-	p.program = &single
 	m := &member{name: nodeName(0), tcp: programtest.FreePorts(t, 1)[0]}
 	p.members = []*member{m}
 	m.args = []string{
@@ -62,7 +61,7 @@ func startSingle(t *testing.T) *proxied {
 	return p
 }
 
-// nodesOf returns with how many nodes a seed begins. Of seven seeds, one has a single node, and one
+// nodesOf returns with how many nodes a seed starts. Of seven seeds, one has a single node, and one
 // has two.
 func nodesOf(seed uint64) int { return [...]int{3, 1, 3, 3, 2, 3, 3}[seed%7] }
 
@@ -136,7 +135,7 @@ func chaosOfProcesses(t *testing.T, topology string, seed uint64, lasts time.Dur
 // with failovers and resharding, or on the disk of a single broker.
 //
 // By default it uses fixed seeds. CHAOS_SEED selects one seed. With CHAOS_TIME it uses new seeds
-// for that time in total: it begins no run for which the remaining time would not have been enough
+// for that time in total: it starts no run for which the remaining time would not have been enough
 // so far. CHAOS_STORE, which is files, Redis, shards or single, selects where the sessions are.
 // With +witness after one of the first two, there are two servers and a witness.
 // CHAOS_TOPOLOGY=witness selects both of those.

@@ -29,7 +29,7 @@ func TestClientsLeaveFilesForTheCluster(t *testing.T) {
 				m.args = append(m.args, "-data-dir", t.TempDir(), "-http", "")
 			}
 			for _, m := range members {
-				m.Process = binary.StartBy(t, func(path string, args ...string) *exec.Cmd {
+				m.Process = shoal.StartBy(t, func(path string, args ...string) *exec.Cmd {
 					return exec.CommandContext(t.Context(), "sh",
 						append([]string{"-c", `ulimit -n 1024 && exec "$0" "$@"`, path}, args...)...)
 				}, m.args...)

@@ -61,7 +61,7 @@ func TestMistakes(t *testing.T) {
 		t.Run(m.name, func(t *testing.T) {
 			t.Parallel()
 			began := time.Now()
-			p := binary.Start(t, m.args...)
+			p := shoal.Start(t, m.args...)
 			want := expected[m.name]
 			said := func() bool {
 				for _, line := range p.Lines() {

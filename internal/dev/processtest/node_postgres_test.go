@@ -80,7 +80,7 @@ bridges:
 		p.Run(ctx, n)
 	}()
 	defer func() { cancel(); <-published }()
-	// Each fault begins in the middle of a tenth of the messages, and lasts until the end of it.
+	// Each fault starts in the middle of a tenth of the messages, and lasts until the end of it.
 	during := func(tenth int, fault, repair func()) {
 		p.Allowed.Store(int64(n * (tenth + 1) / 10))
 		await("publishing", func() bool { return p.Acknowledged.Load() >= int64(n*(2*tenth+1)/20) })

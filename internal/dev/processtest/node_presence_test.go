@@ -54,7 +54,7 @@ func closeDevices(conns []net.Conn) {
 	}
 }
 
-// The manual's file and view show who is online in PostgreSQL, also after a node was killed.
+// The manual's file and view show who is online in PostgreSQL, even after a node was killed.
 func TestOnlineDevicesInPostgres(t *testing.T) {
 	longtest.Only(t, "it connects 6,000 clients to three processes")
 	const devices = 6000
@@ -95,7 +95,7 @@ func TestOnlineDevicesInPostgres(t *testing.T) {
 	t.Logf("%d devices are offline in the database %v after the kill", devices, time.Since(killed))
 }
 
-// BenchmarkPresence reports the servers' processor time for a connection, from its beginning to its
+// BenchmarkPresence reports the servers' processor time for a connection, from its start to its
 // end. Up to 5,000 are open at a time, and each for long enough that both of its events are
 // recorded.
 func BenchmarkPresence(b *testing.B) {

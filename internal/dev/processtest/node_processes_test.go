@@ -19,7 +19,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/cluster/clustertest/nemesis"
-	"github.com/shoalmq/shoal/internal/testkit/programtest"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -29,10 +28,9 @@ import (
 type processes struct {
 	*redisServer // nil without one
 
-	t       *testing.T
-	program *programtest.Binary
-	data    string // the directory of all nodes' data
-	logs    string // and of what they have written, if the test fails
+	t    *testing.T
+	data string // the directory of all nodes' data
+	logs string // and of what they have written, if the test fails
 
 	mu      sync.Mutex
 	members []*member // by number
@@ -42,7 +40,7 @@ type processes struct {
 
 func newProcesses(t *testing.T) *processes {
 	t.Helper()
-	p := &processes{t: t, program: &binary, data: t.TempDir(), disks: make(map[string]*testservers.Disk)}
+	p := &processes{t: t, data: t.TempDir(), disks: make(map[string]*testservers.Disk)}
 	t.Cleanup(func() {
 		if t.Failed() {
 			t.Logf("what the nodes have written is in %s", p.logs)
@@ -136,7 +134,7 @@ func (p *processes) Dir(node int) string { return filepath.Join(p.data, p.Name(n
 func (p *processes) run(m *member, command func(path string, args ...string) *exec.Cmd) {
 	p.t.Helper()
 	p.mount(m.name)
-	process := p.program.StartBy(p.t, command, m.args...)
+	process := shoal.StartBy(p.t, command, m.args...)
 	p.mu.Lock()
 	m.Process = process
 	p.runs++

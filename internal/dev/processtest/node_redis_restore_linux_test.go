@@ -129,6 +129,7 @@ func (r *redisRestore) finish() {
 }
 
 func TestRestoreOfRedisByTheManual(t *testing.T) {
+	longtest.Only(t, "it starts many processes")
 	t.Parallel()
 	for name, test := range longtest.Cases(t, map[string]func(*testing.T){
 		"each step": func(t *testing.T) { newRedisRestore(t, testservers.Redis).finish() },

@@ -46,7 +46,7 @@ func (r *redisCluster) primaries() []*testservers.Server {
 	return list
 }
 
-// begin begins a fault, and returns its server: a primary, or any if orReplica is set.
+// begin starts a fault, and returns its server: a primary, or any if orReplica is set.
 func (r *redisCluster) begin(orReplica bool) *testservers.Server {
 	r.turn.Lock()
 	r.struck = r.primaries()[0]

@@ -14,7 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/shoalmq/shoal/internal/base/secrets"
+	"github.com/shoalmq/shoal/internal/base/clusterapi"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/programtest"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
@@ -40,8 +40,8 @@ func (m *member) reload(t *testing.T) {
 func TestSecretIsReplacedBySIGHUP(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "secret")
-	old := secrets.New()
-	fresh := secrets.New()
+	old := clusterapi.NewSecret()
+	fresh := clusterapi.NewSecret()
 	writeSecrets(t, file, old)
 	all := newMembers(t, 4, "-secret-file", file)
 	members, late := all[:3], all[3]
@@ -79,7 +79,7 @@ func TestRunningClusterGetsItsFirstSecret(t *testing.T) {
 	startAll(t, members)
 	programtest.PrepareSession(t, members[1].tcp, members[2].tcp)
 	file := filepath.Join(t.TempDir(), "secret")
-	secret := secrets.New()
+	secret := clusterapi.NewSecret()
 	for _, list := range [][]string{{"none", secret}, {secret, "none"}, {secret}} {
 		writeSecrets(t, file, list...)
 		for i, m := range members {

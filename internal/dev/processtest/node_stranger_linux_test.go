@@ -69,7 +69,7 @@ func (z *zones) start(zones ...int) {
 	}
 }
 
-// cut cuts the links between one zone and some others, or mends them.
+// cut cuts the links between one zone and some others, or fixes them.
 func (z *zones) cut(cut bool, zone int, others ...int) {
 	for _, other := range others {
 		z.net.Cut(zone, other, cut)

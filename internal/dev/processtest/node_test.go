@@ -64,7 +64,7 @@ func (m *member) flag(name string) string { return m.args[slices.Index(m.args, n
 
 func (m *member) start(t *testing.T) {
 	t.Helper()
-	m.Process = binary.Start(t, m.args...)
+	m.Process = shoal.Start(t, m.args...)
 }
 
 func startAll(t *testing.T, members []*member) {
@@ -189,7 +189,7 @@ func TestPortOfANodeInUse(t *testing.T) {
 			if flag == "-tcp" || flag == "-ws" {
 				port = l.Addr().String()
 			}
-			p := binary.Start(t, append(m.args, flag, port)...) // the last one wins
+			p := shoal.Start(t, append(m.args, flag, port)...) // the last one wins
 			require.Equal(t, 1, p.Exit(t))
 			require.Len(t, p.Lines(), 1)
 			require.Contains(t, p.Lines()[0], l.Addr().String()+" is already in use")
@@ -200,7 +200,7 @@ func TestPortOfANodeInUse(t *testing.T) {
 
 func TestUsageOfANode(t *testing.T) {
 	t.Parallel()
-	p := binary.Start(t, "-h")
+	p := shoal.Start(t, "-h")
 	require.Equal(t, 0, p.Exit(t))
 	require.Contains(t, strings.Join(p.Lines(), "\n"), "-raft-bootstrap")
 
@@ -209,7 +209,7 @@ func TestUsageOfANode(t *testing.T) {
 		says string
 	}{
 		{[]string{"-nodename", "c01"}, "-nodename"},
-		{[]string{"-tcp", ":1884"}, "-node-name"},
+		{[]string{"-gossip-port", "7947"}, "-node-name"},
 		{[]string{"-node-name", "../c01"}, "-node-name"},
 		{[]string{"-node-name", "."}, "-node-name"},
 		{[]string{"-node-name", "c01", "-bind-ip", "localhost"}, "-bind-ip"},
@@ -235,7 +235,7 @@ func TestUsageOfANode(t *testing.T) {
 			"-raft-expect and -raft-bootstrap",
 		},
 	} {
-		p := binary.Start(t, tc.args...)
+		p := shoal.Start(t, tc.args...)
 		require.Equal(t, 2, p.Exit(t), tc.args)
 		require.Contains(t, p.Lines()[0], tc.says)
 	}

@@ -15,7 +15,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/shoalmq/shoal/internal/base/secrets"
+	"github.com/shoalmq/shoal/internal/base/clusterapi"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/programtest"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
 	"github.com/shoalmq/shoal/internal/testkit/timelimit"
@@ -70,7 +71,7 @@ func TestWalkThroughByFlags(t *testing.T) {
 			flags := append(more(t), "--data-dir="+t.TempDir())
 			var running []*programtest.Process
 			start := func(command string) {
-				p := binary.Start(t, append(ports.command(command), flags...)...)
+				p := shoal.Start(t, append(ports.command(command), flags...)...)
 				p.Await(t, started)
 				running = append(running, p)
 			}
@@ -146,6 +147,7 @@ func copyComqttFiles(t *testing.T) string {
 // containers, which bind to 0.0.0.0 and need the variables of the manual. The environment sets
 // ports and addresses.
 func TestWalkThroughByFiles(t *testing.T) {
+	longtest.Only(t, "it starts many processes")
 	t.Parallel()
 	for name, files := range map[string][3]string{
 		"nodes":      {"node1.yml", "node2.yml", "node3.yml"},
@@ -157,7 +159,7 @@ func TestWalkThroughByFiles(t *testing.T) {
 			redis := testservers.Redis(t)
 			p := programtest.FreePorts(t, 18)
 			members := fmt.Sprintf("127.0.0.1:%d,127.0.0.1:%d,127.0.0.1:%d", p[0], p[6], p[12])
-			secret := secrets.New()
+			secret := clusterapi.NewSecret()
 			var running []*programtest.Process
 			for i, file := range files {
 				n := p[6*i:]
@@ -173,7 +175,7 @@ func TestWalkThroughByFiles(t *testing.T) {
 				if name == "containers" {
 					env = append(env, "SHOAL_CLUSTER_SECRET="+secret, "SHOAL_AUTH_ALLOW_ANONYMOUS=true")
 				}
-				running = append(running, binary.StartIn(t, dir, env, "--conf=./config/"+file))
+				running = append(running, shoal.StartIn(t, dir, env, "--conf=./config/"+file))
 				running[i].Await(t, started)
 				running[i].Await(t, "these keys have no effect here")
 				if name == "containers" {

@@ -172,6 +172,7 @@ func TestUsersWithShoalctl(t *testing.T) {
 }
 
 func TestLimitsOfUsersWithShoalctl(t *testing.T) {
+	longtest.Only(t, "it hashes many passwords")
 	t.Parallel()
 	nodes, restart := startNodes(t, withFirstUsers(t))
 	as := func(id string) func(*packets.Connect) { return func(p *packets.Connect) { p.ClientID = id } }

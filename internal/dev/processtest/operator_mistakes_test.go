@@ -79,7 +79,7 @@ func TestDashboardSaysWhomAChangeAffects(t *testing.T) {
 
 	b.do(chromedp.EmulateViewport(phoneWidth, 720))
 	for view, text := range map[string]string{
-		"user-rules": "comands", "users": "device1", "user?name=device0": "Own access rules",
+		"user-rules": "comands", "users": "device1", "user?name=device0": "Own ACL rules",
 		"client?id=device0": "suspended",
 	} {
 		b.do(chromedp.Evaluate[chromedp.Void](`location.hash = "#/` + view + `"`))

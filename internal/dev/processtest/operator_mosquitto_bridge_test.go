@@ -55,7 +55,7 @@ func TestConvertedBridgeGetsItsMessagesBackOnce(t *testing.T) {
 	}
 }
 
-// Each broker of a circle is converted from the same file, so all bridges have the same ClientID.
+// Each broker of a loop is converted from the same file, so all bridges have the same ClientID.
 func TestMessageStopsInACircleOfConvertedBridges(t *testing.T) {
 	t.Parallel()
 	for name, copies := range map[string][]int{"two": {3, 2}, "three": {3, 2, 2}} {
@@ -83,7 +83,7 @@ func TestMessageStopsInACircleOfConvertedBridges(t *testing.T) {
 			}
 
 			clients[0].Publish(1, "t", "once")
-			servers[0].Await(t, "bridges form a circle")
+			servers[0].Await(t, "bridges form a loop")
 			for i, c := range clients {
 				for range copies[i] {
 					c.ExpectPublish("t", "once")

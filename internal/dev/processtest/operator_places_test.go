@@ -12,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/programtest"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
 )
@@ -140,6 +141,7 @@ func TestRenamedNodeGoesOnWithRedis(t *testing.T) {
 }
 
 func TestNothingStartsEmptyBesideAStore(t *testing.T) {
+	longtest.Only(t, "it starts many processes")
 	t.Parallel()
 	for name, flags := range map[string]func(t *testing.T) []string{
 		"badger": func(*testing.T) []string { return []string{"-storage", "badger"} },
@@ -243,6 +245,7 @@ func TestBrokerKeepsItsDataUnlessInMemory(t *testing.T) {
 }
 
 func TestPlacesInAFileAreFoundFromEverywhere(t *testing.T) {
+	longtest.Only(t, "it starts many processes")
 	t.Parallel()
 	for name, place := range map[string]struct{ key, path string }{
 		"default":      {"", "data"},

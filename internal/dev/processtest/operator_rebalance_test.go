@@ -194,7 +194,7 @@ func TestRebalanceWithTheDashboard(t *testing.T) {
 
 	b.click("tr:nth-child(2) button", "Drain")
 	b.confirm("Drain")
-	// The button appears when the drain begins, and would end it with clients left.
+	// The button appears when the drain starts, and would end it with clients left.
 	require.Eventually(t, func() bool {
 		var s adminapi.Status
 		err := json.Unmarshal([]byte(nodes[0].request(200, "GET /api/v2/status", "")), &s)

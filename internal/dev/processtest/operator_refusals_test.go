@@ -29,6 +29,7 @@ import (
 // everything for a while, one message in a thousand is bad, and the node with the bridge is killed.
 // The quick form has a single broker.
 func TestRowsOutlastRefusals(t *testing.T) {
+	longtest.Only(t, "it waits for many retries in real time")
 	t.Parallel()
 	n, refusing := longtest.Or(t, 2000, 100_000), longtest.Or(t, 0, time.Minute)
 	url := "postgres://postgres@" + testservers.Postgres(t).Addr() + "/postgres"

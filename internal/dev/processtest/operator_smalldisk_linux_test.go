@@ -58,6 +58,7 @@ func publishNoise(t *testing.T, c *mqtttest.Client, mebibytes int, topics ...str
 }
 
 func TestForgottenSessionsStopNobodyOnARealDisk(t *testing.T) {
+	longtest.Only(t, "it fills real disks")
 	t.Parallel()
 	eight := []string{"t/0", "t/1", "t/2", "t/3", "t/4", "t/5", "t/6", "t/7"}
 	for name, c := range map[string]struct {

@@ -144,7 +144,7 @@ func TestRemovedBridges(t *testing.T) {
 	s.ctl(0, "publish", "log/x", "line", "--qos", "1")
 	require.NotContains(t, s.ctl(0, "clients"), "first")
 	require.Regexp(t, `first +used +1 `, s.ctl(0, "consumers"))
-	require.Contains(t, s.ctl(2, "clients", "clear", "$shoal/bridge/first", "-y"), "no client")
+	require.Contains(t, s.ctl(2, "clients", "clear", "$shoal/bridge/first", "-y"), "not a client")
 	require.Contains(t, s.ctl(2, "consumers", "delete", "first", "-y"), "in use")
 
 	require.NoError(t, os.WriteFile(conf, []byte("{}"), 0o600))

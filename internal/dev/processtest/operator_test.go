@@ -105,8 +105,8 @@ func (s *server) connect(id string) *mqtttest.Client {
 }
 
 // troubles creates what goes wrong: on c02, "display" has a typing error in a filter and a refused
-// subscription; on c03, "archive" is away and its queue is full. There are retained messages below
-// plant/1 and plant/2.
+// subscription; on c03, "archive" is offline and its queue is full. There are retained messages
+// below plant/1 and plant/2.
 func troubles(nodes []*server, queued int) (display *mqtttest.Client) {
 	display = nodes[1].connect("display")
 	display.Subscribe(1, "plant/+/temprature", "$share/workers/jobs/#")

@@ -62,3 +62,22 @@ delayed: {enabled: true}
 rewrites: [{client: a, broker: $delayed/1/b}]`))
 	require.Contains(t, stderr, "cannot delay a message")
 }
+
+func TestSparkplugKeys(t *testing.T) {
+	t.Parallel()
+	s := start(t, "-conf", write(t, "shoal.yml", "sparkplug: {enabled: true, prefixes: [sites/+]}"))
+	s.Await(t, started)
+	edge := s.connect("edge")
+	edge.Publish(0, "spBv1.0/G1/NBIRTH/E1", "birth")
+	edge.Publish(0, "sites/7/spBv1.0/G1/NBIRTH/E1", "birth")
+	s.awaitOutput(`\$sparkplug/certificates/spBv1.0/G1/NBIRTH/E1`, "retained", "$sparkplug/#")
+	s.awaitOutput(`sites/7/_sparkplug/certificates/spBv1.0/G1/NBIRTH/E1`, "retained", "sites/#")
+	for settings, want := range map[string]string{
+		"sparkplug: {all-tenants: true}":              "sparkplug.enabled",
+		"sparkplug: {enabled: true, prefixes: [a/#]}": `wrong.yml:1.*"a/#" is invalid`,
+	} {
+		status, _, stderr := shoal.Output(t, "", "-check", "-conf", write(t, "wrong.yml", settings))
+		require.NotZero(t, status, settings)
+		require.Regexp(t, want, stderr, settings)
+	}
+}

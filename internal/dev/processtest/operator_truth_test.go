@@ -42,6 +42,7 @@ func startWithUsers(t *testing.T, settings string) (_ *server, conf string) {
 	conf = write(t, "shoal.yml", settings+builtinConf("first-users: "+users))
 	s := start(t, "-conf", conf)
 	s.Await(t, started)
+	s.Await(t, "change=import") // hashing their passwords can take longer than a login may
 	return s, conf
 }
 

@@ -45,7 +45,7 @@ listeners: [{address: "`+listener+`", sources: [guests]}]
 sources: {guests: {type: anonymous, rules: [{allow: both, topic: a}]}}`)
 	}
 	configure("tcp://" + address)
-	p := single.StartBy(t, start, "-conf", path, "-http", "")
+	p := shoal.StartBy(t, start, "-conf", path, "-http", "")
 	p.Await(t, started)
 	echoThrough(t, "tcp://"+address)
 
@@ -63,7 +63,7 @@ func TestListenerOverlapsWithTheSocketOfSystemd(t *testing.T) {
 	}
 	address, start := socketOfSystemd(t)
 	_, port, _ := net.SplitHostPort(address)
-	p := single.StartBy(t, start, "-conf", writeAt(t, filepath.Join(t.TempDir(), "shoal.yml"), `
+	p := shoal.StartBy(t, start, "-conf", writeAt(t, filepath.Join(t.TempDir(), "shoal.yml"), `
 storage: memory
 listeners: [{address: "tcp://:`+port+`", sources: [anonymous]}]`), "-http", "")
 	p.Await(t, "write the same address in ListenStream")
@@ -99,7 +99,7 @@ func echoThrough(t *testing.T, url string) {
 
 func activate(t *testing.T, args ...string) {
 	address, start := socketOfSystemd(t)
-	p := single.StartBy(t, start, append(args, "-http", "")...)
+	p := shoal.StartBy(t, start, append(args, "-http", "")...)
 	p.Await(t, started)
 	echoThrough(t, "tcp://"+address)
 	for _, line := range p.Lines() {
@@ -120,12 +120,12 @@ func TestRedisAwayAtStart(t *testing.T) {
 		"redis://" + server.Addr(),
 	}
 	began := time.Now()
-	status, _, said := single.Output(t, "", args...)
+	status, _, said := shoal.Output(t, "", args...)
 	require.Equal(t, 1, status, said)
 	require.Less(t, time.Since(began), time.Minute)
 	require.Contains(t, said, server.Addr())
 	server.Start()
-	p := single.Start(t, args...)
+	p := shoal.Start(t, args...)
 	p.Await(t, started)
 	p.Interrupt(t)
 }

@@ -62,7 +62,7 @@ func TestUserWhoIsRemovedFromRedisIsDisconnected(t *testing.T) {
 	_, err := server.Redis("HSET", "comqtt-auth", "zhangsan", `'{"password":"321654","allow":true}'`)
 	require.NoError(t, err)
 	port := programtest.FreePorts(t, 1)[0]
-	p := single.StartIn(t, t.TempDir(), []string{"SHOAL_AUTH_RECHECK=100ms"},
+	p := shoal.StartIn(t, t.TempDir(), []string{"SHOAL_AUTH_RECHECK=100ms"},
 		"-tcp", fmt.Sprint("127.0.0.1:", port), "-ws", "", "-http", "", "-storage-way", "0",
 		"-auth-way", "1", "-auth-ds", "1",
 		"-auth-path", comqttFile(t, "auth-redis.yml", "127.0.0.1:6379", server.Addr()))
@@ -82,7 +82,7 @@ func TestUserWhoIsRemovedFromRedisIsDisconnected(t *testing.T) {
 func requireUsers(t *testing.T, datasource, path string) {
 	t.Helper()
 	port := programtest.FreePorts(t, 1)[0]
-	p := single.Start(t, "-tcp", fmt.Sprint("127.0.0.1:", port), "-ws", "", "-http", "",
+	p := shoal.Start(t, "-tcp", fmt.Sprint("127.0.0.1:", port), "-ws", "", "-http", "",
 		"-auth-way", "1", "-auth-ds", datasource, "-auth-path", path)
 	p.Await(t, started)
 	require.NoError(t, connectAs(t, port, "zhangsan", "321654"))
@@ -101,7 +101,7 @@ func TestFilesOfMosquitto(t *testing.T) {
 	users := writeAt(t, filepath.Join(dir, "passwd"), string(hashes))
 	rules := writeAt(t, filepath.Join(dir, "acl"), "topic read news/#\nuser ann\ntopic home/#\n")
 	port := programtest.FreePorts(t, 1)[0]
-	p := single.Start(t, "-tcp", fmt.Sprint("127.0.0.1:", port), "-ws", "", "-http", "",
+	p := shoal.Start(t, "-tcp", fmt.Sprint("127.0.0.1:", port), "-ws", "", "-http", "",
 		"-password-file", users, "-acl-file", rules, "-allow-anonymous")
 	p.Await(t, started)
 	require.Error(t, connectAs(t, port, "ann", "wrong"))
@@ -118,8 +118,8 @@ func TestFilesOfMosquitto(t *testing.T) {
 	require.Eventually(t, func() bool { return !ann.Connected() }, wait, tick)
 	p.Interrupt(t)
 
-	// Without a password_file, clients have the rights of the name that they give.
-	p = single.Start(t, "-tcp", fmt.Sprint("127.0.0.1:", port), "-ws", "", "-http", "",
+	// Without a password_file, clients have the permissions of the name that they give.
+	p = shoal.Start(t, "-tcp", fmt.Sprint("127.0.0.1:", port), "-ws", "", "-http", "",
 		"-acl-file", rules)
 	p.Await(t, started)
 	ann = programtest.ConnectURL(t, fmt.Sprint("tcp://ann:any@127.0.0.1:", port), "a", false)
@@ -134,7 +134,7 @@ func TestFilesOfMosquitto(t *testing.T) {
 		"set only one of them":    {"-password-file", users, "-auth-way", "1"},
 		filepath.Join(dir, "acl"): {"-password-file", rules},
 	} {
-		status, _, stderr := single.Output(t, "", append(args, "-check")...)
+		status, _, stderr := shoal.Output(t, "", append(args, "-check")...)
 		require.Equal(t, 2, status, args)
 		require.Contains(t, stderr, says)
 	}
@@ -143,7 +143,7 @@ func TestFilesOfMosquitto(t *testing.T) {
 // comqtt's blacklist.yml is applied before the users of a file.
 func TestComqttBlacklist(t *testing.T) {
 	t.Parallel()
-	_, hash, _ := single.Output(t, "pw\n", "-hash-password")
+	_, hash, _ := shoal.Output(t, "pw\n", "-hash-password")
 	dir := t.TempDir()
 	users := writeAt(t, filepath.Join(dir, "users.yml"),
 		"users: {ann: {password: '"+strings.TrimSpace(hash)+"', rules: [{allow: both, topic: '#'}]}}\n")
@@ -153,7 +153,7 @@ func TestComqttBlacklist(t *testing.T) {
 	conf := writeAt(t, filepath.Join(dir, "x.yml"),
 		"mqtt: {tcp: '127.0.0.1:"+strconv.Itoa(port)+"', ws: '', http: ''}\ndata-dir: "+dir+
 			"\nauth: {way: 1, datasource: 5, conf-path: "+users+", blacklist-path: "+list+"}\n")
-	p := single.Start(t, "-conf", conf)
+	p := shoal.Start(t, "-conf", conf)
 	p.Await(t, started)
 	require.NoError(t, connectAs(t, port, "ann", "pw"))
 	writeAt(t, list, "auth: [{username: ann, allow: false}]\n")
@@ -211,7 +211,7 @@ func TestHTTPServiceThatRefusesAConnectedClient(t *testing.T) {
 	}))
 	defer service.Close()
 	ports := programtest.FreePorts(t, 2)
-	p := single.StartIn(t, t.TempDir(), []string{"SHOAL_AUTH_RECHECK=100ms"},
+	p := shoal.StartIn(t, t.TempDir(), []string{"SHOAL_AUTH_RECHECK=100ms"},
 		"-tcp", fmt.Sprint("127.0.0.1:", ports[0]), "-ws", "",
 		"-http", fmt.Sprint("127.0.0.1:", ports[1]), "-storage-way", "0",
 		"-auth-way", "1", "-auth-ds", "4",

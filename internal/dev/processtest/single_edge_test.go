@@ -76,9 +76,9 @@ func measure(t *testing.T, c *mqtttest.Client, qos packets.QoS, from, to int) {
 	}
 }
 
-// An edge stores while its hub is away, and forwards everything in order afterwards, although it is
-// killed while it stores and while it forwards. What was on its way then may arrive twice. A
-// day has two messages a second, which is more than a queue in memory takes.
+// An edge stores while its hub is offline, and forwards everything in order afterwards, although it
+// is killed while it stores and while it forwards. What was on its way then may arrive twice. A day
+// has two messages a second, which is more than a queue in memory takes.
 func TestEdgeStoresAndForwards(t *testing.T) {
 	t.Parallel()
 	// With a topic that comes in, the bridge must keep its session on the hub.

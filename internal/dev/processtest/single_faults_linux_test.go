@@ -54,7 +54,7 @@ func probeAnswer(t *testing.T, port int, path string) string {
 func startOnDisk(t *testing.T) (p *programtest.Process, tcp, info int) {
 	t.Helper()
 	ports := programtest.FreePorts(t, 2)
-	p = single.Start(t, "-tcp", fmt.Sprint("127.0.0.1:", ports[0]), "-ws", "",
+	p = shoal.Start(t, "-tcp", fmt.Sprint("127.0.0.1:", ports[0]), "-ws", "",
 		"-http", fmt.Sprint("127.0.0.1:", ports[1]), "-data-dir", t.TempDir())
 	p.Await(t, started)
 	return p, ports[0], ports[1]
@@ -85,7 +85,7 @@ func TestBrokerComesBackAfterAFailedWrite(t *testing.T) {
 	publisher.ExpectPublish("before", "x")
 }
 
-// silent opens connections that send nothing, and waits until the first has had to make room.
+// silent opens connections that send nothing, and waits until the first has had to make space.
 func silent(t *testing.T, port, count int) {
 	t.Helper()
 	var conns []net.Conn
@@ -113,7 +113,7 @@ func TestIdleHTTPConnectionsLeaveDescriptors(t *testing.T) {
 func TestSilentConnectionsToANodeLeaveDescriptors(t *testing.T) {
 	t.Parallel()
 	m := newMembers(t, 1, "-data-dir", t.TempDir(), "-http", "")[0]
-	m.Process = binary.Start(t, m.args...)
+	m.Process = shoal.Start(t, m.args...)
 	m.Await(t, started)
 	lowerLimit(t, m.Process, unix.RLIMIT_NOFILE, 256)
 	for _, flag := range []string{"-gossip-port", "-raft-port", "-grpc-port"} {

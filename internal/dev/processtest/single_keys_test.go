@@ -23,7 +23,7 @@ import (
 func connackOf(t *testing.T, options string) *packets.ConnAck {
 	t.Helper()
 	port := programtest.FreePorts(t, 1)[0]
-	p := single.Start(t, "-conf", writeAt(t, filepath.Join(t.TempDir(), "x.yml"), fmt.Sprintf(
+	p := shoal.Start(t, "-conf", writeAt(t, filepath.Join(t.TempDir(), "x.yml"), fmt.Sprintf(
 		"storage-way: 0\nmqtt: {tcp: ':%d', ws: '', http: '', options: %s}\n", port, options)))
 	p.Await(t, started)
 	nc, err := net.Dial("tcp", fmt.Sprint("127.0.0.1:", port))
@@ -86,11 +86,11 @@ func TestRedisEviction(t *testing.T) {
 			"mqtt: {tcp: ':%d', ws: '', http: ''}\nredis: {eviction: %t, "+
 			"options: {addr: '%s', username: ann, password: sesame}}\n", port, eviction, server.Addr()))
 	}
-	status, _, said := single.Output(t, "", "-conf", conf(false))
+	status, _, said := shoal.Output(t, "", "-conf", conf(false))
 	require.Equal(t, 1, status)
 	require.Contains(t, said, "allkeys-lru")
 	require.Contains(t, said, "redis.eviction")
-	single.Start(t, "-conf", conf(true)).Await(t, started)
+	shoal.Start(t, "-conf", conf(true)).Await(t, started)
 }
 
 // The keys of redis select the server, the user and the database.
@@ -105,10 +105,10 @@ func TestRedisOptions(t *testing.T) {
 			"mqtt: {tcp: ':%d', ws: '', http: ''}\nredis: {prefix: comqtt, queues-in-memory: true, replicas: 1, "+
 			"options: {addr: '%s', username: ann, password: %s, db: 2}}\n", port, server.Addr(), password))
 	}
-	status, _, said := single.Output(t, "", "-conf", conf("wrong"))
+	status, _, said := shoal.Output(t, "", "-conf", conf("wrong"))
 	require.Equal(t, 1, status)
 	require.Contains(t, said, "WRONGPASS")
-	p := single.Start(t, "-conf", conf("sesame"))
+	p := shoal.Start(t, "-conf", conf("sesame"))
 	p.Await(t, started)
 	programtest.Connect(t, port, "c", false).PublishRetained(1, "kept", "x")
 	keys, err := server.Redis("-n", "2", "KEYS", "comqtt:*")
@@ -133,7 +133,7 @@ func TestClientCertificates(t *testing.T) {
 	known, knownKey := certificate(t, dir, "known")
 	other, otherKey := certificate(t, dir, "other")
 	port := programtest.FreePorts(t, 1)[0]
-	p := single.Start(t, "-conf", writeAt(t, filepath.Join(dir, "x.yml"), fmt.Sprintf(
+	p := shoal.Start(t, "-conf", writeAt(t, filepath.Join(dir, "x.yml"), fmt.Sprintf(
 		"storage-way: 0\nmqtt: {tcp: ':%d', ws: '', http: '', tls: {server-cert: %s, "+
 			"server-key: %s, ca-cert: %s}}\n", port, cert, key, known)))
 	p.Await(t, started)
@@ -152,7 +152,7 @@ func TestClientCertificates(t *testing.T) {
 	require.True(t, admitted(known, knownKey))
 	require.False(t, admitted(other, otherKey))
 	p.Interrupt(t)
-	status, _, said := single.Output(t, "", "-check", "-conf", writeAt(t, filepath.Join(dir, "y.yml"),
+	status, _, said := shoal.Output(t, "", "-check", "-conf", writeAt(t, filepath.Join(dir, "y.yml"),
 		fmt.Sprintf("mqtt: {tls: {server-cert: %s, server-key: %s, ca-cert: %s, crl: [%s]}}\n",
 			cert, key, known, known)))
 	require.NotZero(t, status)
@@ -165,7 +165,7 @@ func TestTrustedProxies(t *testing.T) {
 	t.Parallel()
 	for trusted, want := range map[string]bool{"127.0.0.1": true, "192.0.2.1": false} {
 		port := programtest.FreePorts(t, 1)[0]
-		p := single.Start(t, "-conf", writeAt(t, filepath.Join(t.TempDir(), "x.yml"), fmt.Sprintf(
+		p := shoal.Start(t, "-conf", writeAt(t, filepath.Join(t.TempDir(), "x.yml"), fmt.Sprintf(
 			"storage-way: 0\nmqtt: {tcp: '', ws: '127.0.0.1:%d', http: '', ws-trusted-proxies: [%s]}\n"+
 				"auth: {allow-anonymous: true}\nlimits: {connections-per-ip: 1}\n", port, trusted)))
 		p.Await(t, started)
@@ -185,7 +185,7 @@ func TestTrustedProxies(t *testing.T) {
 func TestFlappingClientIsBanned(t *testing.T) {
 	t.Parallel()
 	port := programtest.FreePorts(t, 1)[0]
-	single.Start(t, "-conf", writeAt(t, filepath.Join(t.TempDir(), "x.yml"), fmt.Sprintf(
+	shoal.Start(t, "-conf", writeAt(t, filepath.Join(t.TempDir(), "x.yml"), fmt.Sprintf(
 		"storage: memory\nmqtt: {tcp: '127.0.0.1:%d', ws: '', http: ''}\n"+
 			"limits: {flapping: {connections: 2}}\n", port))).Await(t, started)
 	connect := func(id string) packets.ReasonCode {

@@ -94,9 +94,9 @@ listeners:
   - {address: 'unix://%s'}
   - {address: 'quic://127.0.0.1:%d', tls: {server-cert: one.pem, server-key: one.key}}
 `, dir, p[0], p[5], p[1], p[2], two, twoKey, p[3], unix, p[4]))
-	status, _, said := single.Output(t, "", "-conf", conf, "-check")
+	status, _, said := shoal.Output(t, "", "-conf", conf, "-check")
 	require.Zero(t, status, said)
-	process := single.Start(t, "-conf", conf)
+	process := shoal.Start(t, "-conf", conf)
 	process.Await(t, started)
 
 	require.Equal(t, "one", nameAt(t, p[1]))

@@ -29,14 +29,14 @@ func writeAt(t *testing.T, path, text string) string {
 
 func TestCommands(t *testing.T) {
 	t.Parallel()
-	status, out, _ := single.Output(t, "", "-version")
+	status, out, _ := shoal.Output(t, "", "-version")
 	require.Zero(t, status)
 	require.Contains(t, out, "shoal ")
 
-	status, out, _ = single.Output(t, "secret\n", "-hash-password")
+	status, out, _ = shoal.Output(t, "secret\n", "-hash-password")
 	require.Zero(t, status)
 	require.True(t, strings.HasPrefix(out, "$argon2id$"), out)
-	status, _, _ = single.Output(t, "\n", "-hash-password")
+	status, _, _ = shoal.Output(t, "\n", "-hash-password")
 	require.Equal(t, 2, status)
 
 	dir := t.TempDir()
@@ -44,11 +44,11 @@ func TestCommands(t *testing.T) {
 		"users: {ann: {password: '"+strings.TrimSpace(out)+"', rules: [{allow: both, topic: a/#}]}}\n")
 	conf := writeAt(t, filepath.Join(dir, "shoal.yml"),
 		"auth: {way: 1, datasource: 5, conf-path: users.yml}\nredis: {options: {password: sesame}}\nmqtt: {options: {inline-client: true}}\n")
-	status, out, errs := single.Output(t, "", "-conf", conf, "-check")
+	status, out, errs := shoal.Output(t, "", "-conf", conf, "-check")
 	require.Zero(t, status, errs)
 	require.Contains(t, out, "mqtt.options.inline-client has no effect")
 	require.Contains(t, out, "The configuration is valid.")
-	status, out, _ = single.Output(t, "", "-conf", conf, "-print-config")
+	status, out, _ = shoal.Output(t, "", "-conf", conf, "-print-config")
 	require.Zero(t, status)
 	require.NotContains(t, out, "sesame")
 	require.Contains(t, out, "auth.conf-path")
@@ -56,7 +56,7 @@ func TestCommands(t *testing.T) {
 	require.Regexp(t, `(?m)^storage-path +"`+regexp.QuoteMeta(dir)+`/data/mqtt.db" +# default$`, out)
 
 	writeAt(t, users, "users: {ann: {pasword: x}}\n")
-	status, _, errs = single.Output(t, "", "-conf", conf, "-check")
+	status, _, errs = shoal.Output(t, "", "-conf", conf, "-check")
 	require.Equal(t, 2, status)
 	require.Contains(t, errs, "users.yml")
 	require.Contains(t, errs, "pasword")
@@ -85,15 +85,15 @@ func answerToConnect(t *testing.T, c mqtt.Client) error {
 
 func TestReload(t *testing.T) {
 	t.Parallel()
-	_, hash, _ := single.Output(t, "one\n", "-hash-password")
-	_, other, _ := single.Output(t, "two\n", "-hash-password")
+	_, hash, _ := shoal.Output(t, "one\n", "-hash-password")
+	_, other, _ := shoal.Output(t, "two\n", "-hash-password")
 	port := programtest.FreePorts(t, 1)[0]
 	dir := t.TempDir()
 	users := "users: {ann: {password: '%s', rules: [{allow: both, topic: '#'}]}}\n"
 	path := writeAt(t, filepath.Join(dir, "users.yml"), fmt.Sprintf(users, strings.TrimSpace(hash)))
 	settings := fmt.Sprintf("data-dir: %s\nmqtt: {tcp: ':%d', ws: '', http: ''}\nauth: {way: 1, datasource: 5, conf-path: users.yml}\n", dir, port)
 	conf := writeAt(t, filepath.Join(dir, "shoal.yml"), settings)
-	p := single.Start(t, "-conf", conf)
+	p := shoal.Start(t, "-conf", conf)
 	p.Await(t, started)
 	require.NoError(t, connectAs(t, port, "ann", "one"))
 	require.Error(t, connectAs(t, port, "ann", "two"))
@@ -118,7 +118,7 @@ func TestReload(t *testing.T) {
 func TestInfoListener(t *testing.T) {
 	t.Parallel()
 	ports := programtest.FreePorts(t, 2)
-	p := single.Start(t, "-tcp", fmt.Sprint("127.0.0.1:", ports[0]), "-ws", "", "-http",
+	p := shoal.Start(t, "-tcp", fmt.Sprint("127.0.0.1:", ports[0]), "-ws", "", "-http",
 		fmt.Sprint("127.0.0.1:", ports[1]))
 	p.Await(t, started)
 	get := func(path string) (int, map[string]any) {
@@ -145,7 +145,7 @@ func TestInfoListener(t *testing.T) {
 func TestInfoListenerKeys(t *testing.T) {
 	dir := t.TempDir()
 	port := programtest.FreePorts(t, 1)[0]
-	p := single.Start(t, "-conf", writeAt(t, filepath.Join(dir, "x.yml"), fmt.Sprintf(
+	p := shoal.Start(t, "-conf", writeAt(t, filepath.Join(dir, "x.yml"), fmt.Sprintf(
 		"storage-way: 0\nmqtt: {tcp: '', ws: ':%d', http: ':%d'}\ndashboard-enable: true\n"+
 			"dashboard: {secret-file: %s}\npprof-enable: true\n",
 		programtest.FreePorts(t, 1)[0], port, writeAt(t, filepath.Join(dir, "secret"), "sesame\n"))))
@@ -176,7 +176,7 @@ func TestLogFiles(t *testing.T) {
 	taken, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	defer func() { _ = taken.Close() }()
-	p := single.Start(t, "-tcp", fmt.Sprint("127.0.0.1:", port), "-ws", "", "-http", taken.Addr().String(),
+	p := shoal.Start(t, "-tcp", fmt.Sprint("127.0.0.1:", port), "-ws", "", "-http", taken.Addr().String(),
 		"-log-format", "json", "-log-file", log, "-info-file", info,
 		"-error-file", errs)
 	p.Await(t, started)
@@ -206,7 +206,7 @@ func TestComqttSingle(t *testing.T) {
 		fmt.Sprint("SHOAL_MQTT_TCP=:", ports[0]),
 		fmt.Sprint("SHOAL_MQTT_WS=:", ports[1]), fmt.Sprint("SHOAL_MQTT_HTTP=:", ports[2]),
 	}
-	p := single.StartIn(t, dir, env, "-conf", "./config/single.yml")
+	p := shoal.StartIn(t, dir, env, "-conf", "./config/single.yml")
 	p.Await(t, "shoal server started")
 	p.Await(t, "these keys have no effect here")
 	programtest.ConnectURL(t, fmt.Sprintf("ws://127.0.0.1:%d/any/path", ports[1]), "ws", false)
@@ -238,7 +238,7 @@ func TestNotifiesSystemd(t *testing.T) {
 		}
 	}
 	port := programtest.FreePorts(t, 1)[0]
-	p := single.StartIn(t, "", []string{"NOTIFY_SOCKET=" + socket, "WATCHDOG_USEC=200000"}, "-tcp",
+	p := shoal.StartIn(t, "", []string{"NOTIFY_SOCKET=" + socket, "WATCHDOG_USEC=200000"}, "-tcp",
 		fmt.Sprint("127.0.0.1:", port), "-ws", "", "-http", "")
 	await("READY=1")
 	await("WATCHDOG=1")

@@ -197,8 +197,7 @@ func TestNoClientFillsASmallServer(t *testing.T) {
 	conf := write(t, "shoal.yml", fmt.Sprintf("mqtt: {sources: [users]}\ndelayed: {enabled: true}\n"+
 		"limits: {write-timeout: 10m}\n"+ // it would end the clients that do not read
 		"sources: {users: {type: file, path: %s}}\n", write(t, "users.yml", strings.Join(users, "\n"))))
-	quick := []string{"retained properties", "two stalled subscribers", "logins"}
-	for name, fill := range longtest.Cases(t, waysToFill, quick...) {
+	for name, fill := range longtest.Cases(t, waysToFill, "two stalled subscribers") {
 		t.Run(name, func(t *testing.T) {
 			s := &smallServer{t: t, address: fmt.Sprint("127.0.0.1:", programtest.FreePorts(t, 1)[0])}
 			t.Cleanup(s.readers.Wait)

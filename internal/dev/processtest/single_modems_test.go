@@ -53,7 +53,7 @@ func TestVersionsAndSuitesOfAListener(t *testing.T) {
 	dir := t.TempDir()
 	p := programtest.FreePorts(t, 3)
 	runOpenSSL(t, dir, rsaCertificate)
-	server := single.Start(t, "-conf", writeAt(t, filepath.Join(dir, "shoal.yml"), fmt.Sprintf(`
+	server := shoal.Start(t, "-conf", writeAt(t, filepath.Join(dir, "shoal.yml"), fmt.Sprintf(`
 storage-way: 0
 mqtt: {tcp: '127.0.0.1:%d', ws: '', http: '', tls: {%s}}
 listeners:
@@ -100,7 +100,7 @@ func TestMistakesInHandshakeKeys(t *testing.T) {
 		"cipher-suites: [DES-CBC3-SHA]":           "need an RSA key",
 		"record-size: 10":                         "is not from 64 to 16384",
 	} {
-		status, _, said := single.Output(t, "", "-check", "-conf", writeAt(t, filepath.Join(dir, "x.yml"),
+		status, _, said := shoal.Output(t, "", "-check", "-conf", writeAt(t, filepath.Join(dir, "x.yml"),
 			"mqtt: {tls: {server-cert: ec.pem, server-key: ec.key, "+keys+"}}\n"))
 		require.NotZero(t, status, keys)
 		require.Contains(t, said, says)
@@ -112,7 +112,7 @@ func TestRecordsStaySmall(t *testing.T) {
 	dir := t.TempDir()
 	p := programtest.FreePorts(t, 4)
 	runOpenSSL(t, dir, rsaCertificate)
-	single.Start(t, "-conf", writeAt(t, filepath.Join(dir, "shoal.yml"), fmt.Sprintf(`
+	shoal.Start(t, "-conf", writeAt(t, filepath.Join(dir, "shoal.yml"), fmt.Sprintf(`
 storage-way: 0
 mqtt: {tcp: '127.0.0.1:%d', ws: '', http: '', tls: {%s}}
 listeners:
@@ -195,7 +195,7 @@ func TestRevocationListOfVersion1(t *testing.T) {
 	}
 	require.Contains(t, runOpenSSL(t, dir, "ca -config ca.cnf -revoke lost.pem",
 		"ca -config ca.cnf -gencrl -out crl.pem", "crl -in crl.pem -text -noout"), "Version 1")
-	server := single.Start(t, "-log-connections", "-conf", writeAt(t, filepath.Join(dir, "shoal.yml"),
+	server := shoal.Start(t, "-log-connections", "-conf", writeAt(t, filepath.Join(dir, "shoal.yml"),
 		fmt.Sprintf("storage-way: 0\nmqtt: {tcp: '127.0.0.1:%d', ws: '', http: '', "+
 			"tls: {%s, ca-cert: rsa.pem, crl: [crl.pem]}}\n", port, rsaKeys)))
 	server.Await(t, started)

@@ -49,7 +49,7 @@ func TestReloadWithoutDisconnecting(t *testing.T) {
 	}
 	settings("mqtt: {tcp: '127.0.0.1:%d', ws: '', http: ''}\n"+
 		"listeners: [{address: 'tcp://127.0.0.1:%d'}]\n", p[0], p[1])
-	program := single.Start(t, "-conf", conf)
+	program := shoal.Start(t, "-conf", conf)
 	program.Await(t, started)
 	first := programtest.Connect(t, p[0], "first", false)
 	second := programtest.Connect(t, p[1], "second", false)
@@ -98,7 +98,7 @@ func TestReloadWithAPortThatIsTaken(t *testing.T) {
 	port := programtest.FreePorts(t, 1)[0]
 	settings := fmt.Sprintf("storage-way: 0\nmqtt: {tcp: ':%d', ws: '', http: ''}\n", port)
 	conf := writeAt(t, filepath.Join(t.TempDir(), "shoal.yml"), settings)
-	program := single.Start(t, "-conf", conf)
+	program := shoal.Start(t, "-conf", conf)
 	program.Await(t, started)
 	writeAt(t, conf, settings+"listeners: [{address: 'tcp://"+taken.Addr().String()+"'}]\n")
 	require.Contains(t, hangUp(t, program, 1), "applied=[]")

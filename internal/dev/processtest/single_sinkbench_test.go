@@ -43,7 +43,7 @@ listeners: [{address: "tcp://127.0.0.1:%d", sources: [anonymous]}]
 mqtt: {http: ""}
 limits: {queued-messages: 10000000, queued-bytes: 1GiB}
 %s`, dir, port, conf), 0o600))
-	m := &measured{single.Start(b, "-conf", path), port, nil}
+	m := &measured{shoal.Start(b, "-conf", path), port, nil}
 	m.Await(b, started)
 	return m
 }

@@ -71,7 +71,7 @@ func (s *site) start(conf string, env ...string) {
 	if conf != "" {
 		s.file("shoal.yml", conf)
 	}
-	s.Process = single.StartIn(s.t, s.dir, env, "-conf", "shoal.yml", "-http", "")
+	s.Process = shoal.StartIn(s.t, s.dir, env, "-conf", "shoal.yml", "-http", "")
 	s.reloads = 0
 	s.Await(s.t, started)
 }
@@ -172,7 +172,7 @@ func withFourSources(t *testing.T) *site {
 	return s
 }
 
-// Each listener asks its own sources, and a name has only the rights that its source gives it.
+// Each listener asks its own sources, and a name has only the permissions that its source gives it.
 func TestSourcesOfListeners(t *testing.T) {
 	t.Parallel()
 	s := withFourSources(t)
@@ -200,8 +200,8 @@ func TestSourcesOfListeners(t *testing.T) {
 	s.Interrupt(t)
 }
 
-// The same name from another source gets neither the session nor the rights for a will, also after
-// the program was killed.
+// The same name from another source gets neither the session nor the permissions for a will, even
+// after the program was killed.
 func TestSourcesKeepTheirSessions(t *testing.T) {
 	t.Parallel()
 	s := withFourSources(t)

@@ -26,7 +26,7 @@ import (
 
 func hashOf(t *testing.T, flag string) string {
 	t.Helper()
-	status, hash, _ := single.Output(t, "secret\n", flag)
+	status, hash, _ := shoal.Output(t, "secret\n", flag)
 	require.Zero(t, status)
 	return strings.TrimSpace(hash)
 }

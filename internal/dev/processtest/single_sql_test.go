@@ -48,7 +48,7 @@ var users = []string{
 func requireRules(t *testing.T, datasource, path, published, subscribed string) {
 	t.Helper()
 	port := programtest.FreePorts(t, 1)[0]
-	p := single.Start(t, "-tcp", fmt.Sprint("127.0.0.1:", port), "-ws", "", "-http", "",
+	p := shoal.Start(t, "-tcp", fmt.Sprint("127.0.0.1:", port), "-ws", "", "-http", "",
 		"-auth-way", "1", "-auth-ds", datasource, "-auth-path", path)
 	p.Await(t, started)
 	url := fmt.Sprintf("tcp://zhangsan:321654@127.0.0.1:%d", port)

@@ -28,7 +28,7 @@ func TestProbesAreAnsweredWhileTheStoreOpens(t *testing.T) {
 	defer func() { _ = store.Close() }()
 	ports := programtest.FreePorts(t, 2)
 	info := fmt.Sprint("127.0.0.1:", ports[1])
-	p := single.Start(t, "-tcp", fmt.Sprint("127.0.0.1:", ports[0]), "-ws", "", "-http", info,
+	p := shoal.Start(t, "-tcp", fmt.Sprint("127.0.0.1:", ports[0]), "-ws", "", "-http", info,
 		"-data-dir", t.TempDir(), "-storage", "redis://"+store.Addr().String())
 	defer p.Kill()
 	opening, err := store.Accept()
@@ -53,7 +53,7 @@ func TestHangUpDuringTheStart(t *testing.T) {
 	t.Parallel()
 	conf := filepath.Join(t.TempDir(), "shoal.yml")
 	require.NoError(t, exec.CommandContext(t.Context(), testservers.Tool(t, "mkfifo"), conf).Run())
-	p := single.Start(t, "-conf", conf)
+	p := shoal.Start(t, "-conf", conf)
 	pipe, err := os.OpenFile(conf, os.O_WRONLY, 0)
 	require.NoError(t, err)
 	settings := fmt.Sprintf("storage-way: 0\nmqtt: {tcp: '127.0.0.1:%d', ws: '', http: ''}\n",

@@ -13,7 +13,7 @@ import (
 func TestSharedStrategy(t *testing.T) {
 	t.Parallel()
 	port := programtest.FreePorts(t, 1)[0]
-	p := single.Start(t, "-tcp", fmt.Sprint("127.0.0.1:", port), "-ws", "", "-http", "",
+	p := shoal.Start(t, "-tcp", fmt.Sprint("127.0.0.1:", port), "-ws", "", "-http", "",
 		"-shared-strategy", "sticky")
 	p.Await(t, started)
 	first, pub := programtest.Connect(t, port, "a", false), programtest.Connect(t, port, "pub", false)

@@ -108,7 +108,7 @@ tenants: {defaults: {sessions: -1}}`))
 	require.Regexp(t, `wrong.yml:4.*negative`, stderr)
 	_, _, stderr = shoal.Output(t, "", "-check", "-conf", write(t, "wrong.yml", `
 listeners: [{address: "tcp://127.0.0.1:1", tenant: a/b}]`))
-	require.Regexp(t, `wrong.yml:2.*no name of a tenant`, stderr)
+	require.Regexp(t, `wrong.yml:2.*not a valid tenant name`, stderr)
 }
 
 func TestTenantsInADirectory(t *testing.T) {

@@ -21,7 +21,7 @@ func TestDataOutlivesARestart(t *testing.T) {
 	t.Parallel()
 	port := programtest.FreePorts(t, 1)[0]
 	args := []string{"-tcp", fmt.Sprint("127.0.0.1:", port), "-data-dir", t.TempDir()}
-	p := single.Start(t, args...)
+	p := shoal.Start(t, args...)
 	p.Await(t, started)
 	sub := programtest.Connect(t, port, "sub", true)
 	require.False(t, sub.Ack.SessionPresent)
@@ -35,7 +35,7 @@ func TestDataOutlivesARestart(t *testing.T) {
 	pub.Disconnect()
 	p.Interrupt(t)
 
-	p = single.Start(t, args...)
+	p = shoal.Start(t, args...)
 	p.Await(t, started)
 	sub = programtest.Connect(t, port, "sub", true)
 	require.True(t, sub.Ack.SessionPresent)
@@ -53,21 +53,21 @@ func TestAcceptLoss(t *testing.T) {
 	t.Parallel()
 	port, dir := programtest.FreePorts(t, 1)[0], t.TempDir()
 	args := []string{"-tcp", fmt.Sprint("127.0.0.1:", port), "-data-dir", dir}
-	p := single.Start(t, args...)
+	p := shoal.Start(t, args...)
 	p.Await(t, started)
 	programtest.Connect(t, port, "pub", false).PublishRetained(1, "kept", "retained")
 	p.Interrupt(t)
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "mqtt.db", "COMMITS"), []byte("damaged"), 0o600))
 
-	p = single.Start(t, args...)
+	p = shoal.Start(t, args...)
 	p.Await(t, "(-accept-loss)")
 	require.NotZero(t, p.Exit(t))
-	p = single.Start(t, append(args, "-accept-loss")...)
+	p = shoal.Start(t, append(args, "-accept-loss")...)
 	p.Await(t, "remove -accept-loss")
 	p.Await(t, started)
 	p.Interrupt(t)
 
-	p = single.Start(t, args...)
+	p = shoal.Start(t, args...)
 	p.Await(t, started)
 	sub := programtest.Connect(t, port, "sub", false)
 	sub.Subscribe(1, "kept")
@@ -79,13 +79,13 @@ func TestDataOutlivesSIGKILL(t *testing.T) {
 	t.Parallel()
 	port := programtest.FreePorts(t, 1)[0]
 	args := []string{"-tcp", fmt.Sprint("127.0.0.1:", port), "-data-dir", t.TempDir()}
-	p := single.Start(t, args...)
+	p := shoal.Start(t, args...)
 	p.Await(t, started)
 	pub := programtest.Connect(t, port, "pub", false)
 	pub.PublishRetained(1, "kept", "acknowledged")
 	p.Kill()
 
-	p = single.Start(t, args...)
+	p = shoal.Start(t, args...)
 	p.Await(t, started)
 	sub := programtest.Connect(t, port, "sub", false)
 	sub.Subscribe(1, "kept")
@@ -97,7 +97,7 @@ func TestWillsOutliveSIGKILL(t *testing.T) {
 	t.Parallel()
 	port := programtest.FreePorts(t, 1)[0]
 	args := []string{"-tcp", fmt.Sprint("127.0.0.1:", port), "-data-dir", t.TempDir()}
-	p := single.Start(t, args...)
+	p := shoal.Start(t, args...)
 	p.Await(t, started)
 	watch := programtest.Connect(t, port, "watch", true)
 	watch.Subscribe(1, "w/#")
@@ -107,7 +107,7 @@ func TestWillsOutliveSIGKILL(t *testing.T) {
 	watch.PublishRetained(1, "nowhere", "stored behind the wills")
 	p.Kill()
 
-	p = single.Start(t, args...)
+	p = shoal.Start(t, args...)
 	p.Await(t, started)
 	watch = programtest.Connect(t, port, "watch", true)
 	var wills []string // in any order
@@ -121,7 +121,7 @@ func TestWillsOutliveSIGKILL(t *testing.T) {
 	watch.PublishRetained(1, "nowhere", "kept after the acknowledgements")
 	p.Kill()
 
-	p = single.Start(t, args...)
+	p = shoal.Start(t, args...)
 	p.Await(t, started)
 	watch = programtest.Connect(t, port, "watch", true)
 	watch.Publish(1, "w/end", "second")
@@ -135,7 +135,7 @@ func TestWillsOutliveSIGKILL(t *testing.T) {
 func TestAdmitsLocalClientsAndSaysSo(t *testing.T) {
 	t.Parallel()
 	ports := programtest.FreePorts(t, 2)
-	p := single.Start(t, "-tcp", fmt.Sprint("127.0.0.1:", ports[0]),
+	p := shoal.Start(t, "-tcp", fmt.Sprint("127.0.0.1:", ports[0]),
 		"-ws", "127.0.0.1:"+strconv.Itoa(ports[1]))
 	p.Await(t, started)
 	p.Await(t, "Ctrl-C")
@@ -159,7 +159,7 @@ func TestPortInUse(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	defer func() { _ = l.Close() }()
-	p := single.Start(t, "-tcp", l.Addr().String())
+	p := shoal.Start(t, "-tcp", l.Addr().String())
 	require.Equal(t, 1, p.Exit(t))
 	require.Len(t, p.Lines(), 1)
 	require.Contains(t, p.Lines()[0], l.Addr().String()+" is already in use")
@@ -170,8 +170,8 @@ func TestDataDirInUse(t *testing.T) {
 	t.Parallel()
 	ports := programtest.FreePorts(t, 2)
 	dir := t.TempDir()
-	single.Start(t, "-tcp", fmt.Sprint("127.0.0.1:", ports[0]), "-data-dir", dir).Await(t, started)
-	p := single.Start(t, "-tcp", fmt.Sprint("127.0.0.1:", ports[1]), "-data-dir", dir)
+	shoal.Start(t, "-tcp", fmt.Sprint("127.0.0.1:", ports[0]), "-data-dir", dir).Await(t, started)
+	p := shoal.Start(t, "-tcp", fmt.Sprint("127.0.0.1:", ports[1]), "-data-dir", dir)
 	require.Equal(t, 1, p.Exit(t))
 	lines := p.Lines()
 	require.Contains(t, lines[len(lines)-1], "mqtt.db: locked by another process")
@@ -182,7 +182,7 @@ func TestTemporaryTokenIsRemoved(t *testing.T) {
 	tmp := t.TempDir()
 	port := programtest.FreePorts(t, 1)[0]
 	t.Setenv("TMPDIR", tmp)
-	p := single.Start(t, "-tcp", fmt.Sprint("127.0.0.1:", port), "-storage", "memory")
+	p := shoal.Start(t, "-tcp", fmt.Sprint("127.0.0.1:", port), "-storage", "memory")
 	p.Await(t, started)
 	entries, err := os.ReadDir(tmp)
 	require.NoError(t, err)
@@ -196,7 +196,7 @@ func TestTemporaryTokenIsRemoved(t *testing.T) {
 
 func TestUsage(t *testing.T) {
 	t.Parallel()
-	p := single.Start(t, "-h")
+	p := shoal.Start(t, "-h")
 	require.Equal(t, 0, p.Exit(t))
 	require.Contains(t, strings.Join(p.Lines(), "\n"), "-data-dir")
 
@@ -213,7 +213,7 @@ func TestUsage(t *testing.T) {
 		{[]string{"-log-level", "loud"}, "-log-level"},
 		{[]string{"1883"}, `"1883"`},
 	} {
-		p := single.Start(t, tc.args...)
+		p := shoal.Start(t, tc.args...)
 		require.Equal(t, 2, p.Exit(t), tc.args)
 		require.Contains(t, p.Lines()[0], tc.says)
 	}

@@ -65,9 +65,9 @@ func TestWebhook(t *testing.T) {
 		"mqtt: {tcp: '127.0.0.1:"+fmt.Sprint(p[0])+"', ws: '', http: ''}\ndata-dir: "+dir+
 			"\nbridge-way: 2\nbridge-path: "+bridge+"\n")
 	env := []string{"TOKEN=t"}
-	require.Zero(t, single.StartIn(t, dir, env, "-conf", conf, "-check").Exit(t))
+	require.Zero(t, shoal.StartIn(t, dir, env, "-conf", conf, "-check").Exit(t))
 
-	running := single.StartIn(t, dir, env, "-conf", conf)
+	running := shoal.StartIn(t, dir, env, "-conf", conf)
 	running.Await(t, "bridge to a webhook")
 	running.Await(t, started)
 	running.Await(t, "the bridge has taken over its session")
@@ -78,7 +78,7 @@ func TestWebhook(t *testing.T) {
 	client.Disconnect()
 	running.Interrupt(t)
 
-	running = single.StartIn(t, dir, env, "-conf", conf)
+	running = shoal.StartIn(t, dir, env, "-conf", conf)
 	running.Await(t, started)
 	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", addr)
 	require.NoError(t, err)
@@ -91,7 +91,7 @@ func TestWebhook(t *testing.T) {
 	running.Interrupt(t)
 
 	writeAt(t, bridge, "url: ftp://x\n")
-	bad := single.StartIn(t, dir, env, "-conf", conf, "-check")
+	bad := shoal.StartIn(t, dir, env, "-conf", conf, "-check")
 	require.Equal(t, 2, bad.Exit(t))
 	require.Contains(t, strings.Join(bad.Lines(), "\n"), "write it as https://example.org/path")
 }

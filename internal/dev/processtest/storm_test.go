@@ -121,7 +121,7 @@ func (s *storm) shoalFlags(t *testing.T) []string {
 func (s *storm) measureSingle(t *testing.T) time.Duration {
 	t.Helper()
 	ports := programtest.FreePorts(t, 1)
-	p := single.Start(t, append(s.shoalFlags(t), "-ws", "", "-tcp", fmt.Sprint("127.0.0.1:", ports[0]))...)
+	p := shoal.Start(t, append(s.shoalFlags(t), "-ws", "", "-tcp", fmt.Sprint("127.0.0.1:", ports[0]))...)
 	p.Await(t, started)
 	took, ratio := s.measure(t, ports, []int{p.PID()}, func() {})
 	assert.LessOrEqual(t, ratio, 1.2)
@@ -148,7 +148,8 @@ func (s *storm) measureMosquitto(t *testing.T) time.Duration {
 	return took
 }
 
-// measureFailover begins the storm when the leader is killed, which has the sessions of the devices.
+// measureFailover starts the storm when the leader is killed, which has the sessions of the
+// devices.
 func (s *storm) measureFailover(t *testing.T) {
 	members := newMembers(t, 3, s.shoalFlags(t)...)
 	startAll(t, members)

@@ -130,8 +130,8 @@ func TestSessionResumesOnAnotherNode(t *testing.T) {
 	})
 }
 
-// phased returns the payload of message i of a phase, or, for a negative i, what all of that
-// phase begin with.
+// phased returns the payload of message i of a phase, or, for a negative i, what all of that phase
+// start with.
 func phased(phase, i int) string {
 	if i < 0 {
 		return strconv.Itoa(phase) + "/"

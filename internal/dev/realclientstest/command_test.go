@@ -114,7 +114,7 @@ func digit(b bool) string {
 }
 
 // awaitIdle waits until a process waits for something: mosquitto_sub takes a lock in its
-// signal handler, and stands still for ever if it was holding it.
+// signal handler, and stands still forever if it was holding it.
 func awaitIdle(pid int) {
 	for end := time.Now().Add(patience); time.Now().Before(end); time.Sleep(time.Millisecond) {
 		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))

@@ -23,6 +23,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/storage/disk"
 )
 
@@ -115,7 +116,7 @@ func throughOutage(t *testing.T, d device, opts ...shoal.Option) (o *outage, sen
 
 func TestDevicesStayConnectedInAnOutage(t *testing.T) {
 	t.Parallel()
-	for name, d := range map[string]device{
+	for name, d := range longtest.Cases(t, map[string]device{
 		"autopaho":          paho5{},
 		"paho.mqtt.golang":  paho3{},
 		"paho_python_3.1.1": python("4"),
@@ -126,7 +127,7 @@ func TestDevicesStayConnectedInAnOutage(t *testing.T) {
 		"mqttjs_5":          javaScript("5"),
 		"mosquitto_3.1.1":   mosquitto{version: "311"},
 		"mosquitto_5":       mosquitto{version: "5"},
-	} {
+	}, "autopaho", "paho.mqtt.golang", "paho_python_5") {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			o, sent, lost := throughOutage(t, d)
@@ -141,6 +142,7 @@ func TestDevicesStayConnectedInAnOutage(t *testing.T) {
 
 // These settings are no defaults, because the same devices lose messages with them.
 func TestSettingsThatLoseInAnOutage(t *testing.T) {
+	longtest.Only(t, "each setting needs an outage in real time")
 	t.Parallel()
 	for name, option := range map[string]shoal.Option{
 		"drop-when-full": shoal.WithDropWhenFull("database"),

@@ -78,7 +78,7 @@ func walk(space *bbolt.Bucket, fn func(key, value []byte) error) error {
 	})
 }
 
-// walkBelow is walk for a nested bucket with the rests of the keys that begin with prefix.
+// walkBelow is walk for a nested bucket with the rests of the keys that start with prefix.
 func walkBelow(bucket *bbolt.Bucket, prefix []byte, fn func(key, value []byte) error) error {
 	return bucket.ForEach(func(key, value []byte) error {
 		whole := key

@@ -67,7 +67,7 @@ func convert(ctx context.Context, cfg diskstore.Config, source string) error {
 	})
 	if err != nil && !errors.Is(err, diskstore.ErrDamaged) {
 		return fmt.Errorf("this file of an earlier release is unchanged, because it cannot be "+
-			"converted to a directory: %w; start again when its directory has room for a copy, and "+
+			"converted to a directory: %w; start again when its directory has space for a copy, and "+
 			"lets this process create and rename files", err)
 	}
 	return err

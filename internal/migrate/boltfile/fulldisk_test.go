@@ -22,7 +22,7 @@ func TestFileWithoutRoomForACopyIsRefused(t *testing.T) {
 	disk.Fill()
 	err := requireRefused(t.Context(), t, cfg, file)
 	require.ErrorIs(t, err, diskspace.ErrFull)
-	require.Regexp(t, `MiB are needed; start again when its directory has room`, err)
+	require.Regexp(t, `MiB are needed; start again when its directory has space`, err)
 	disk.Free()
 
 	// What a crash has left of a copy does not count against the next one.

@@ -64,7 +64,7 @@ func readAll(tx *bbolt.Tx, cfg diskstore.Config, put diskstore.Put) error {
 	var names uint64
 	err := tx.ForEach(func(name []byte, bucket *bbolt.Bucket) error {
 		if bucket == nil {
-			return fmt.Errorf("%w: %.64q is no space; %s", diskstore.ErrDamaged, name, advice)
+			return fmt.Errorf("%w: %.64q is not the name of a Space; %s", diskstore.ErrDamaged, name, advice)
 		}
 		if bytes.Equal(name, formatBucket) {
 			return nil

@@ -8,7 +8,6 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/state/record"
-	"github.com/shoalmq/shoal/internal/state/sequence"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -26,11 +25,11 @@ type OutgoingBatch struct {
 	redelivery bool
 	fromEnded  bool // see Routed.fromEnded
 	onlyNode   bool // none of the messages has a recipient on another node; see Queue.SendTo
-	// routedIndex is the index of the last membership change that this node had begun to apply when
-	// it chose the recipients of the messages.
+	// routedIndex is the index of the last membership change that this node had started to apply
+	// when it chose the recipients of the messages.
 	routedIndex uint64
-	sequence    sequence.ID // of the last message in waits
-	topic       string      // of that message, or ""; see separateFor
+	sequence    core.SequenceID // of the last message in waits
+	topic       string          // of that message, or ""; see separateFor
 }
 
 // accepts reports whether the message in r may join the batch, which has one result for all. If the
@@ -72,7 +71,7 @@ type BatchID struct {
 	Number uint64 // see Queue.sent
 }
 
-// NewBatchBuffer begins a batch.
+// NewBatchBuffer starts a batch.
 func NewBatchBuffer() []byte { return appendBatchHeader(nil) }
 
 // The header of a batch has its version, its BatchID and its serial.
@@ -81,7 +80,7 @@ const (
 	batchHeaderSize = batchSerialAt + 16
 )
 
-// appendBatchHeader appends the version of a batch, and room for what StampBatch and setSerial
+// appendBatchHeader appends the version of a batch, and space for what StampBatch and setSerial
 // write.
 func appendBatchHeader(b []byte) []byte {
 	return append(record.Append(b), make([]byte, batchHeaderSize-1)...)

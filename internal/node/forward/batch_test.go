@@ -8,7 +8,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/state/dedup"
-	"github.com/shoalmq/shoal/internal/state/sequence"
+	"github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -25,10 +25,10 @@ func TestDamagedBatchHasNoSerial(t *testing.T) {
 func TestPublishersShareNoBatchWithShards(t *testing.T) {
 	from := func(publisher uint64, qos packets.QoS) *engine.Routed {
 		return engine.RoutedFixture{
-			Packet: &packets.Publish{QoS: qos}, Sequence: sequence.ID{Number: publisher},
+			Packet: &packets.Publish{QoS: qos}, Sequence: session.SequenceID{Number: publisher},
 		}.Build()
 	}
-	o := &OutgoingBatch{waits: make([]*ack.Pending, 1), sequence: sequence.ID{Number: 1}}
+	o := &OutgoingBatch{waits: make([]*ack.Pending, 1), sequence: session.SequenceID{Number: 1}}
 	require.False(t, o.accepts(from(2, 1), "", true))
 	require.True(t, o.accepts(from(1, 1), "", true))
 	require.True(t, o.accepts(from(2, 0), "", true), "nobody waits for its result")

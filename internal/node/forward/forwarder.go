@@ -12,7 +12,6 @@ import (
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/reroute"
-	"github.com/shoalmq/shoal/internal/state/sequence"
 	core "github.com/shoalmq/shoal/internal/state/session"
 )
 
@@ -58,7 +57,7 @@ type FailoverQueue interface {
 // sessions have it.
 type ReturnedMessage struct {
 	Msg      *core.Message
-	Sequence sequence.ID
+	Sequence core.SequenceID
 	To       reroute.Target
 	Wait     *ack.Pending
 }

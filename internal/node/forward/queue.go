@@ -16,7 +16,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
-	"github.com/shoalmq/shoal/internal/broker/trace"
+	"github.com/shoalmq/shoal/internal/broker/monitor"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -53,7 +53,7 @@ type Queue struct {
 // again, together with one for a session that cannot be stored.
 const separateFor = time.Minute
 
-// Bounds for the outstanding bytes to one node. Above DropQoS0Above of them in messages of QoS 0,
+// Bounds for the outstanding bytes to one node. Above DropQoS0Above of them in QoS 0 messages,
 // further such messages are dropped. Above PauseAbove in other messages, connections that publish
 // are no longer read.
 const (
@@ -290,7 +290,7 @@ func (q *Queue) Send(work *engine.Batch, groups []string) { q.SendTo(work, group
 func (q *Queue) SendTo(work *engine.Batch, groups []string, onlyNode bool) {
 	r := work.Routed()
 	qos := r.QoS()
-	q.forwarder.b.TraceHop(trace.Forwarded, r, q.node)
+	q.forwarder.b.TraceHop(monitor.TraceForwarded, r, q.node)
 	topic := "" // unless the message must not share its result with other topics
 	if qos > 0 && work.Nano()-q.refusedAt.Load() < int64(separateFor) {
 		topic = strings.Clone(r.Packet().TopicName)

@@ -28,7 +28,7 @@ import (
 //  3. The messages are sent, the oldest first, to the nodes that have the sessions now.
 //  4. The queues continue.
 //
-// If another node fails before the end, for example a successor, this begins again with step 1.
+// If another node fails before the end, for example a successor, this starts again with step 1.
 // What that node had been sent comes back too, and is sorted together with the rest.
 type Rerouting struct {
 	forwarder *Forwarder
@@ -419,15 +419,16 @@ func (f *Forwarder) redeliverGroups(o *OutgoingBatch) {
 			}
 			wait := picks[i].Wait
 			wait.Add()
-			f.b.RedeliverOne(work, &e, picks[i].Origin, func(given bool, code packets.ReasonCode) {
-				if !given && !code.IsError() {
-					f.b.Drops().Drop(metrics.DroppedEvent{
-						TopicName: e.Msg.TopicName, QoS: e.QoS,
-						Reason: metrics.DropSessionEnded,
-					})
-				}
-				wait.Finish(code)
-			})
+			f.b.RedeliverOne(work, &e, picks[i].Origin, false,
+				func(given bool, code packets.ReasonCode) {
+					if !given && !code.IsError() {
+						f.b.Drops().Drop(metrics.DroppedEvent{
+							TopicName: e.Msg.TopicName, QoS: e.QoS,
+							Reason: metrics.DropSessionEnded,
+						})
+					}
+					wait.Finish(code)
+				})
 		}
 	}
 }

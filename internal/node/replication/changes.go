@@ -223,7 +223,7 @@ func (st *Store) changesOf(s *engine.Session, c *SessionChanges) *fsm.Changes {
 		})
 	}
 	c.ClientID = s.ClientID()
-	c.Epoch = s.Epoch()
+	c.Epoch = s.Place().Epoch()
 	if c.meta {
 		c.Meta = s.Meta()
 	}

@@ -15,8 +15,8 @@ const (
 	// dueLater is for the acknowledgements of QoS 1 by subscribers. If the node fails before they
 	// are proposed, the messages only come again.
 	dueLater
-	// dueSoon is for new messages of QoS 1, and for the waits that may linger for ack.MaxLinger.
-	// Each further step stands for a millisecond less, and the last one for a proposal at once.
+	// dueSoon is for new QoS 1 messages, and for the waits that may linger for ack.MaxLinger. Each
+	// further step stands for a millisecond less, and the last one for a proposal at once.
 	dueSoon
 	dueNow = dueSoon + urgency(ack.MaxLinger/time.Millisecond)
 )
@@ -36,8 +36,8 @@ func (st *Store) hurry(to urgency) {
 	}
 }
 
-// awaitDue returns when the next proposal is due, or when done is closed. The last one has begun at
-// a given time.
+// awaitDue returns when the next proposal is due, or when done is closed. The last one has started
+// at a given time.
 func (st *Store) awaitDue(done <-chan struct{}, timer *time.Timer, last time.Time) {
 	began := time.Now()
 	for {

@@ -16,7 +16,6 @@ import (
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
-	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
@@ -75,7 +74,7 @@ type changeGroup struct {
 	size      int // of the messages in it; see add
 }
 
-// parkedWait is a pending acknowledgement whose wait begins later, when begin is called.
+// parkedWait is a pending acknowledgement whose wait starts later, when begin is called.
 type parkedWait struct {
 	a     *ack.Pending
 	begin func()
@@ -352,13 +351,13 @@ func (st *Store) sendChanges(g *changeGroup, some []*engine.Session, mustSync bo
 				st.send(g, enc.Take())
 			}
 			switch {
-			case s.Phase() == phase.Evicted || s.IsOutdated():
+			case s.Phase() == engine.PhaseEvicted || s.Place().IsOutdated():
 				err = membership.ErrEvicted
-			case c != nil && s.Phase() == phase.Committing:
+			case c != nil && s.Phase() == engine.PhaseCommitting:
 				own := fsm.EncoderAfterMove()
 				st.add(own, g, s, c)
 				st.send(g, own.Take())
-			case c != nil && s.Phase() != phase.Moved: // otherwise the new owner has them
+			case c != nil && s.Phase() != engine.PhaseMoved: // otherwise the new owner has them
 				st.add(enc, g, s, c)
 			}
 		})
@@ -437,11 +436,11 @@ func (st *Store) done(g *changeGroup, err error) {
 	}
 }
 
-// Throttle returns when there is room for more changes (see MaxUnreplicatedBytes), or when ctx
+// Throttle returns when there is space for more changes (see MaxUnreplicatedBytes), or when ctx
 // ends.
 func (st *Store) Throttle(ctx context.Context) { _ = st.Reserve(ctx, 0) }
 
-// Reserve waits until there is room for more changes, and then reserves it. Unreserve returns it.
+// Reserve waits until there is space for more changes, and then reserves it. Unreserve returns it.
 func (st *Store) Reserve(ctx context.Context, bytes int) error {
 	hasRoom := func() bool { return st.bytes.Load() < st.maxBytes }
 	for {
@@ -455,10 +454,10 @@ func (st *Store) Reserve(ctx context.Context, bytes int) error {
 	}
 }
 
-// ReserveNow reserves room for another kind of command. Unreserve returns it.
+// ReserveNow reserves space for another kind of command. Unreserve returns it.
 func (st *Store) ReserveNow(bytes int) { st.bytes.Add(int64(bytes)) }
 
-// Unreserve returns room that was reserved.
+// Unreserve returns space that was reserved.
 func (st *Store) Unreserve(bytes int) {
 	st.bytes.Add(-int64(bytes))
 	st.mu.Lock()
@@ -467,7 +466,7 @@ func (st *Store) Unreserve(bytes int) {
 }
 
 // Those who wait for a group of changes get an error if the Replicator does not accept it. But a
-// wait may also begin after the failure, for example when a message is still being routed. Such a
+// wait may also start after the failure, for example when a message is still being routed. Such a
 // wait must not succeed merely because no changes are left. It lasts until the changes are proposed
 // again, or fails if the Replicator is closed.
 
@@ -495,7 +494,8 @@ func (st *Store) failed(g *changeGroup) packets.ReasonCode {
 	// owned, would stop all others.
 	g.mustRetry = !errors.Is(g.err, errs.ErrClosed) && !errors.Is(g.err, errs.ErrCommandTooLarge) &&
 		!errors.Is(g.err, membership.ErrEvicted) &&
-		slices.ContainsFunc(g.changed, func(s *engine.Session) bool { return !s.IsOutdated() })
+		slices.ContainsFunc(g.changed,
+			func(s *engine.Session) bool { return !s.Place().IsOutdated() })
 	if g.mustRetry {
 		st.dirty = append(st.dirty, g.changed...)
 	}

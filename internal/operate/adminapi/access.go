@@ -2,7 +2,7 @@ package adminapi
 
 import "time"
 
-// Prefix begins all paths of Shoal's own API. Those of comqtt begin with /api/v1.
+// Prefix starts all paths of Shoal's own API. Those of comqtt start with /api/v1.
 const Prefix = "/api/v2"
 
 // TokenFileName is the name of the file in which the programs store the token that they create.

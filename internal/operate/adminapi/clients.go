@@ -25,7 +25,7 @@ type Unanswered struct {
 type ClientQuery struct {
 	Search    string `json:"search,omitempty" doc:"part of the ClientID, the user or the address, in any case"`
 	Tenant    string `json:"tenant,omitempty"`
-	Prefix    string `json:"prefix,omitempty" doc:"beginning of the ClientID; with a tenant, of the own ID"`
+	Prefix    string `json:"prefix,omitempty" doc:"prefix of the ClientID; with a tenant, of the own ID"`
 	User      string `json:"user,omitempty"`
 	Address   string `json:"address,omitempty" doc:"IP address or network, such as 192.0.2.0/24"`
 	Node      string `json:"node,omitempty"`
@@ -43,7 +43,7 @@ type Client struct {
 	Node             string    `json:"node" doc:"empty without a cluster"`
 	State            string    `json:"state" enum:"connected disconnected ended"`
 	User             string    `json:"user"`
-	Program          bool      `json:"program" doc:"a session of the broker itself, which no list has and no action takes"`
+	Program          bool      `json:"program" doc:"a system session, which lists omit and actions refuse"`
 	Address          string    `json:"address"`
 	Listener         string    `json:"listener"`
 	Protocol         string    `json:"protocol" doc:"3.1, 3.1.1 or 5.0; empty if unknown"`
@@ -62,6 +62,7 @@ type Client struct {
 	QueuedBytes      int       `json:"queued_bytes" doc:"size of both"`
 	Dropped          uint64    `json:"dropped"`
 	MessageRate      float64   `json:"message_rate,omitempty" doc:"per second, in both directions; only with sort=rate"`
+	Ban              *Ban      `json:"ban,omitempty" doc:"a ban of its ClientID, its user or its last address"`
 }
 
 // ClientRef names a client.
@@ -84,8 +85,8 @@ type ClientDetail struct {
 	ExpiresAt        time.Time      `json:"expires_at,omitzero"`
 	Subscribed       []Subscription `json:"subscribed" doc:"the first 1000 subscriptions"`
 	Refused          []Refusal      `json:"refused" doc:"the last subscriptions that were refused or revoked"`
-	QueueLimit       int            `json:"queue_limit"`
-	QueueBytesLimit  int            `json:"queue_bytes_limit"`
+	QueueLimit       int            `json:"queue_limit" doc:"messages; 0 if their number is not limited"`
+	QueueBytesLimit  int            `json:"queue_bytes_limit" doc:"0 if only the space for all queues limits the size"`
 	OldestAge        float64        `json:"oldest_age" doc:"seconds that the first message has waited"`
 	Drops            []Drop         `json:"drops"`
 	Will             *Message       `json:"will,omitempty"`
@@ -190,7 +191,7 @@ type UnsubscribeRequest struct {
 // FilterQuery selects topic filters or shared groups.
 type FilterQuery struct {
 	Search string `json:"search,omitempty" doc:"part of the filter, in any case"`
-	Prefix string `json:"prefix,omitempty" doc:"beginning of the filter"`
+	Prefix string `json:"prefix,omitempty" doc:"prefix of the filter"`
 	Node   string `json:"node,omitempty"`
 	Paging
 }
@@ -240,7 +241,7 @@ type BanRef struct {
 // Ban keeps clients from connecting.
 type Ban struct {
 	BanRef
-	Until  time.Time `json:"until,omitzero" doc:"absent: for ever"`
+	Until  time.Time `json:"until,omitzero" doc:"absent: forever"`
 	Reason string    `json:"reason,omitempty" doc:"MQTT 5 clients are told"`
 }
 
@@ -250,6 +251,7 @@ type BanEffect struct {
 	Connected int    `json:"connected"`
 	Partial   bool   `json:"partial,omitempty" doc:"there may be more, because the search was cut short or a node did not answer"`
 	Summary   string `json:"summary" doc:"names the first clients, or a name that was probably meant"`
+	Existing  *Ban   `json:"existing,omitempty" doc:"the ban that these clients have already"`
 }
 
 // AddedBan is a ban, with the clients that it has hit.
@@ -261,6 +263,7 @@ type AddedBan struct {
 // BanRequest adds a ban.
 type BanRequest struct {
 	BanRef
-	Seconds uint32 `json:"seconds,omitempty" doc:"how long; default: for ever"`
+	Seconds uint32 `json:"seconds,omitempty" doc:"how long; default: forever"`
 	Reason  string `json:"reason,omitempty" doc:"MQTT 5 clients are told"`
+	Replace bool   `json:"replace,omitempty" doc:"replace an existing ban of the same clients; otherwise that is only extended, and keeps its reason unless it is extended with a new one"`
 }

@@ -1,6 +1,6 @@
 package adminapi
 
-// Consumer is a bridge, the message rules, or a subscription of the program that has a name.
+// Consumer is a bridge, the message rules, or a subscription of the application that has a name.
 type Consumer struct {
 	Name        string   `json:"name"`
 	Unused      bool     `json:"unused" doc:"no node has it, but it goes on collecting messages"`

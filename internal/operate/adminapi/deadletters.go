@@ -7,7 +7,7 @@ import (
 
 // DeadLetterSelection selects the dead letters of a bridge that match all fields that are given.
 type DeadLetterSelection struct {
-	Bridge string `json:"bridge" doc:"its name; the rules are the bridge shoal.rules, and a subscription of the program is subscription/NAME"`
+	Bridge string `json:"bridge" doc:"its name; the rules are the bridge shoal.rules, and a subscription of the application is subscription/NAME"`
 	IDs    IDList `json:"ids,omitempty" doc:"1 to 1000, separated by commas"`
 	Reason string `json:"reason,omitempty" doc:"that of a dead letter, or one by which they are counted"`
 	Rule   string `json:"rule,omitempty"`
@@ -39,7 +39,7 @@ type DeadLetterRequest struct {
 	All bool `json:"all,omitempty" doc:"required if none of ids, reason and rule is given"`
 }
 
-// DeadLetter is a message that a bridge has set aside.
+// DeadLetter is a message that a bridge has dead-lettered.
 type DeadLetter struct {
 	ID         uint64    `json:"id" doc:"among the dead letters of its bridge"`
 	Reason     string    `json:"reason"`
@@ -64,6 +64,6 @@ type DeadLetterReason struct {
 	Reason string    `json:"reason" doc:"without the value that it quotes; empty for all beyond 100 different ones"`
 	Rule   string    `json:"rule,omitempty"`
 	Count  int       `json:"count"`
-	First  time.Time `json:"first" doc:"when the first one was set aside"`
+	First  time.Time `json:"first" doc:"when the first one was dead-lettered"`
 	Last   time.Time `json:"last"`
 }

@@ -21,7 +21,8 @@ type DelayedMessage struct {
 	Topic     string    `json:"topic"`
 	QoS       int       `json:"qos"`
 	Retain    bool      `json:"retain"`
-	Publisher string    `json:"publisher" doc:"ClientID; empty for the program and the HTTP API"`
+	Publisher string    `json:"publisher" doc:"ClientID; empty for the application and the HTTP API"`
+	User      string    `json:"user,omitempty" doc:"whom the broker has authenticated as the publisher"`
 	Size      int       `json:"size" doc:"of the whole payload, of which a response has at most 64 KiB"`
 	Payload
 }

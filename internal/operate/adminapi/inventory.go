@@ -5,7 +5,7 @@ import "time"
 // Listener is a listener for clients on one node.
 type Listener struct {
 	Node         string        `json:"node"`
-	URL          string        `json:"url,omitempty" doc:"absent for a listener that an embedding program has made"`
+	URL          string        `json:"url,omitempty" doc:"absent for a listener that an embedding application has made"`
 	Address      string        `json:"address" doc:"to which it is bound"`
 	TLS          bool          `json:"tls" doc:"false also if that is unknown"`
 	Accepting    bool          `json:"accepting" doc:"false while the node is drained, or the listener fails"`
@@ -41,6 +41,18 @@ type Bridge struct {
 	SetAside        uint64    `json:"set_aside" doc:"dead letters that it has made on this node"`
 	DeadLetters     int       `json:"dead_letters" doc:"those that are kept, if they are on this node"`
 	DeadLetterBytes int       `json:"dead_letter_bytes"`
+
+	Queues []BridgeQueue `json:"queues,omitempty" doc:"those that are on this node"`
+}
+
+// BridgeQueue is one queue of a bridge.
+type BridgeQueue struct {
+	Name        string  `json:"name" doc:"empty for the main queue"`
+	Queued      int     `json:"queued" doc:"messages that wait or are not acknowledged"`
+	QueuedBytes int     `json:"queued_bytes"`
+	OldestAge   float64 `json:"oldest_age" doc:"seconds since the oldest queued message has arrived"`
+	Dropped     uint64  `json:"dropped" doc:"messages that had no space or became too old, since the queue came to this node"`
+	Replaced    uint64  `json:"replaced" doc:"messages that a later one of their topic has replaced, in the same time"`
 }
 
 // SettingsQuery names the node whose settings are wanted.

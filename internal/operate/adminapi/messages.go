@@ -11,7 +11,7 @@ type Payload struct {
 	Binary []byte `json:"payload_base64,omitempty" audit:"-" doc:"the payload, if it is not"`
 }
 
-// PayloadOf returns the Payload for the beginning of a payload of size bytes.
+// PayloadOf returns the Payload for the start of a payload of size bytes.
 func PayloadOf(data []byte, size int) Payload {
 	text := data
 	for cut := 1; cut < utf8.UTFMax && size > len(data) && !utf8.Valid(text); cut++ {
@@ -45,13 +45,19 @@ type Message struct {
 	Topic        string    `json:"topic"`
 	QoS          int       `json:"qos"`
 	Retain       bool      `json:"retain"`
-	Publisher    string    `json:"publisher" doc:"ClientID; empty for the program and the HTTP API"`
+	Publisher    string    `json:"publisher" doc:"ClientID; empty for the application and the HTTP API"`
+	User         string    `json:"user,omitempty" doc:"whom the broker has authenticated as the publisher"`
 	Size         int       `json:"size" doc:"of the whole payload, of which a response has at most 64 KiB"`
 	ExpiresAt    time.Time `json:"expires_at,omitzero"`
 	Age          float64   `json:"age" doc:"seconds since it was published"`
 	AgeIsMinimum bool      `json:"age_is_minimum,omitempty" doc:"the age counts from a restart or a failover"`
 	Payload
 	Properties
+}
+
+// Published says what a message with RETAIN and without a payload has done.
+type Published struct {
+	DeletedRetained bool `json:"deleted_retained,omitempty" doc:"it has deleted the retained message of its topic"`
 }
 
 // PublishRequest publishes a message.
@@ -99,7 +105,7 @@ type ExplainRequest struct {
 	QoS       string `json:"qos,omitempty" enum:"0 1 2" doc:"default 1"`
 	Retain    bool   `json:"retain,omitempty"`
 	Size      int    `json:"size,omitempty" doc:"of the payload, in bytes"`
-	Publisher string `json:"publisher,omitempty" doc:"ClientID of the publisher, whose rights are then checked too"`
+	Publisher string `json:"publisher,omitempty" doc:"ClientID of the publisher, whose permissions are then checked too"`
 }
 
 // Explanation says whether a message would reach a client, and why not.
@@ -107,6 +113,7 @@ type Explanation struct {
 	Verdict  string         `json:"verdict" enum:"delivered queued maybe not_delivered"`
 	Cause    string         `json:"cause,omitempty" doc:"such as no_matching_filter, subscribe_denied or queue_full"`
 	Summary  string         `json:"summary"`
+	Lost     string         `json:"lost,omitempty" doc:"says how many earlier messages were dropped and why, whatever happens to a new one"`
 	Findings []Finding      `json:"findings" doc:"all checks, in the order in which a message meets them"`
 	Client   *Client        `json:"client,omitempty"`
 	Matching []Subscription `json:"matching"`

@@ -30,7 +30,7 @@ type Node struct {
 	Report          *Report   `json:"report,omitempty" doc:"absent if the node has not answered"`
 }
 
-// Report is what a node says of itself. Its counters begin at started_at.
+// Report is what a node says of itself. Its counters start at started_at.
 type Report struct {
 	Version      string            `json:"version"`
 	StartedAt    time.Time         `json:"started_at"`

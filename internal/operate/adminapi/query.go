@@ -1,6 +1,7 @@
 package adminapi
 
 import (
+	"cmp"
 	"fmt"
 	"net/url"
 	"reflect"
@@ -32,9 +33,7 @@ func Fields(t reflect.Type) (all []Field) {
 		if key == "-" {
 			continue
 		}
-		if key == "" {
-			key = f.Name
-		}
+		key = cmp.Or(key, f.Name)
 		all = append(all, Field{StructField: f, Key: key, Required: options == ""})
 	}
 	return all
@@ -96,11 +95,15 @@ func set(v reflect.Value, text string) error {
 		}
 		v.SetBool(b)
 	default:
-		n, err := strconv.ParseUint(text, 10, 31)
-		if err != nil {
-			return fmt.Errorf("%.100q is not a whole number from 0 to 2147483647", text)
+		bits := 31
+		if v.Kind() == reflect.Int64 { // such as the position in a stream
+			bits = 63
 		}
-		v.SetInt(int64(n))
+		n, err := strconv.ParseUint(text, 10, bits)
+		if err != nil {
+			return fmt.Errorf("%.100q is not a whole number from 0 to %d", text, uint64(1)<<bits-1)
+		}
+		v.SetInt(int64(n)) //nolint:gosec // it has at most 63 bits
 	}
 	return nil
 }

@@ -14,6 +14,7 @@ type Try[Rule any] struct {
 	QoS       uint8  `json:"qos,omitempty"`
 	Retain    bool   `json:"retain,omitempty"`
 	Publisher string `json:"publisher,omitempty" doc:"ClientID"`
+	User      string `json:"user,omitempty" doc:"the user of the publisher"`
 	Payload
 	Properties
 }

@@ -42,5 +42,6 @@ type StreamQuery struct {
 type StreamMessage struct {
 	Position uint64    `json:"position"`
 	Time     time.Time `json:"time" doc:"of its arrival at the broker"`
+	Created  time.Time `json:"created" doc:"as its publisher or a bridge has stated it; otherwise its arrival"`
 	Message
 }

@@ -2,7 +2,7 @@ package adminapi
 
 // TenantQuery selects tenants.
 type TenantQuery struct {
-	Prefix string `json:"prefix,omitempty" doc:"beginning of the name"`
+	Prefix string `json:"prefix,omitempty" doc:"prefix of the name"`
 	Paging
 }
 

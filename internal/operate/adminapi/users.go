@@ -41,7 +41,7 @@ func (l UserLimits) String() string {
 type UserQuery struct {
 	Paging
 	Search string `json:"search,omitempty" doc:"a part of the name, in upper or lower case"`
-	Prefix string `json:"prefix,omitempty" doc:"the beginning of the name; faster than search"`
+	Prefix string `json:"prefix,omitempty" doc:"the start of the name; faster than search"`
 	Group  string `json:"group,omitempty" doc:"only the members of this group"`
 	Tenant string `json:"tenant,omitempty" doc:"only the users of this tenant"`
 }

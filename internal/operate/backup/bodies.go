@@ -7,12 +7,12 @@ import (
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/state/record"
 	core "github.com/shoalmq/shoal/internal/state/session"
-	"github.com/shoalmq/shoal/internal/store/spool"
+	"github.com/shoalmq/shoal/internal/store/sessionkv"
 )
 
 // An entry whose payload an earlier entry has too is written as kindReference. It names the frame
 // of that entry, which must be among the last bodyWindow entries with a payload of
-// spool.ShareFrom bytes or more. The window limits the memory of writers and readers.
+// sessionkv.ShareFrom bytes or more. The window limits the memory of writers and readers.
 
 const bodyWindow = 1 << 18
 
@@ -33,12 +33,12 @@ type writtenBodies struct {
 
 // shorten returns the record to write at an offset in place of rec.
 func (w *writtenBodies) shorten(rec []byte, offset int64) []byte {
-	if !isEntry(rec[0]) || len(rec) < spool.ShareFrom {
+	if !isEntry(rec[0]) || len(rec) < sessionkv.ShareFrom {
 		return rec
 	}
 	e := record.ReadEntry(codec.NewReader(rec[1:]))
 	payload := e.Msg.Payload
-	if len(payload) < spool.ShareFrom {
+	if len(payload) < sessionkv.ShareFrom {
 		return rec
 	}
 	key := bodyKey{e.Msg.ID, uint32(len(payload)), crc32.Checksum(payload, castagnoli)}

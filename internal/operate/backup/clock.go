@@ -4,9 +4,9 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/record"
 	core "github.com/shoalmq/shoal/internal/state/session"
-	"github.com/shoalmq/shoal/internal/state/sessioncopy"
 )
 
 // A backup has wall times, because the steady time differs from one broker to another; see package
@@ -33,7 +33,7 @@ func shiftRecord(rec []byte, by int64) []byte {
 }
 
 // shiftSession rounds up, so that the session does not expire too early.
-func shiftSession(c *sessioncopy.Copy, by int64) {
+func shiftSession(c *fsm.SessionCopy, by int64) {
 	if c.DisconnectedAt != 0 {
 		c.DisconnectedAt = max(1, time.Unix(c.DisconnectedAt, by).Add(time.Second-1).Unix())
 	}

@@ -1,7 +1,8 @@
 // Package backup writes the sessions, wills, retained messages, bans and tables of a running broker
 // or cluster to one stream, and restores such a stream. It owns the format of the stream
 // (format.go) and of its requests between nodes (serve.go). It reads and changes the broker only
-// through the packages tables and inspect, and the steps in engine/backup.go.
+// through the packages tables and inspect, and the steps in engine/backup.go. It also
+// converts the database of mosquitto into a backup (mosquitto_*.go).
 //
 // # Taking a backup
 //

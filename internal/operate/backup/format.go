@@ -13,11 +13,9 @@ import (
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/release"
 	"github.com/shoalmq/shoal/internal/broker/engine"
-	"github.com/shoalmq/shoal/internal/state/cursor"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/record"
 	core "github.com/shoalmq/shoal/internal/state/session"
-	"github.com/shoalmq/shoal/internal/state/sessioncopy"
 	"github.com/shoalmq/shoal/internal/state/table"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -37,7 +35,7 @@ const magic = "shoal backup\n"
 const (
 	kindBegin        byte = iota + 1 // format level, time in Unix nanoseconds
 	kindEnd                          // nothing
-	kindBan                          // see admission.AppendBan
+	kindBan                          // see bans.Append
 	kindRetained                     // see record.AppendMessage
 	kindWill                         // ClientID, and the will as engine.EncodeWill encodes it
 	kindSession                      // see sessionRecord
@@ -56,7 +54,7 @@ const kindTable byte = 11
 // kindOrigin is a text that says where the backup was made.
 const kindOrigin byte = 12
 
-// maxRecord is the size of the largest record: the largest packet of MQTT, and room for the rest.
+// maxRecord is the size of the largest record: the largest packet of MQTT, and space for the rest.
 const maxRecord = 256<<20 + 1<<20
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -79,7 +77,7 @@ func willRecord(w engine.WillCopy) []byte {
 	return codec.AppendBytes(codec.AppendString([]byte{kindWill}, w.ClientID), w.Encoded)
 }
 
-func sessionRecord(c *sessioncopy.Copy) []byte {
+func sessionRecord(c *fsm.SessionCopy) []byte {
 	b := codec.AppendUint(codec.AppendString([]byte{kindSession}, c.ClientID), uint64(c.Expiry))
 	b = codec.AppendUint(codec.AppendUint(b, uint64(c.DisconnectedAt)), c.Last)
 	b = codec.AppendUint(c.Creator.Append(b), uint64(len(c.Received)))
@@ -89,8 +87,8 @@ func sessionRecord(c *sessioncopy.Copy) []byte {
 	return b
 }
 
-func readSession(r *codec.Reader) *sessioncopy.Copy {
-	c := &sessioncopy.Copy{
+func readSession(r *codec.Reader) *fsm.SessionCopy {
+	c := &fsm.SessionCopy{
 		ClientID: r.String(), Expiry: r.Uint32(), DisconnectedAt: int64(r.Uint()), Last: r.Uint(),
 		Creator: fsm.ReadCreator(r),
 	}
@@ -100,7 +98,7 @@ func readSession(r *codec.Reader) *sessioncopy.Copy {
 	return c
 }
 
-func subscriptionRecord(s *sessioncopy.Subscription) []byte {
+func subscriptionRecord(s *fsm.CopiedSubscription) []byte {
 	b := append(codec.AppendString([]byte{kindSubscription}, s.TopicFilter), byte(s.QoS))
 	b = codec.AppendBool(codec.AppendBool(b, s.NoLocal), s.RetainAsPublished)
 	b = codec.AppendUint(append(b, s.RetainHandling), uint64(len(s.IDs)))
@@ -116,8 +114,8 @@ func subscriptionRecord(s *sessioncopy.Subscription) []byte {
 	return b
 }
 
-func readSubscription(r *codec.Reader) sessioncopy.Subscription {
-	s := sessioncopy.Subscription{Subscription: packets.Subscription{
+func readSubscription(r *codec.Reader) fsm.CopiedSubscription {
+	s := fsm.CopiedSubscription{Subscription: packets.Subscription{
 		TopicFilter: r.String(), QoS: packets.QoS(r.Byte()), NoLocal: r.Bool(),
 		RetainAsPublished: r.Bool(), RetainHandling: r.Byte(),
 	}}
@@ -126,7 +124,7 @@ func readSubscription(r *codec.Reader) sessioncopy.Subscription {
 	}
 	s.RetainedPending = r.More() && r.Bool()
 	if r.More() {
-		s.Cursor = cursor.Read(r)
+		s.Cursor = core.ReadCursor(r)
 	}
 	return s
 }
@@ -222,7 +220,7 @@ type writer struct {
 	correction int64 // see shiftRecord
 }
 
-// newWriter begins a backup. It writes nothing to w before its buffer is full.
+// newWriter starts a backup. It writes nothing to w before its buffer is full.
 func newWriter(w io.Writer, level int, began time.Time, progress func(Summary)) *writer {
 	f := &writer{out: bufio.NewWriterSize(w, 64<<10)}
 	f.Began = time.Unix(0, began.UnixNano())
@@ -259,11 +257,12 @@ func (f *writer) finish() error {
 // reader reads frames.
 type reader struct {
 	counter
-	in  *bufio.Reader
-	sum uint32
+	in    *bufio.Reader
+	sum   uint32
+	level uint64 // of the backup's format
 }
 
-// newReader reads the beginning of a backup.
+// newReader reads the start of a backup.
 func newReader(r io.Reader, progress func(Summary)) (*reader, error) {
 	f := &reader{in: bufio.NewReaderSize(r, 64<<10)}
 	f.progress = progress
@@ -273,7 +272,7 @@ func newReader(r io.Reader, progress func(Summary)) (*reader, error) {
 	case bytes.HasPrefix(start, []byte{0x1f, 0x8b}):
 		return nil, fmt.Errorf("%w: it is compressed; unpack it with gunzip", ErrInvalid)
 	case string(start) != magic:
-		return nil, fmt.Errorf("%w: it does not begin with %q", ErrInvalid, magic)
+		return nil, fmt.Errorf("%w: it does not start with %q", ErrInvalid, magic)
 	}
 	_, _ = f.in.Discard(len(magic)) // they are in the buffer
 	rec, err := f.read()
@@ -281,12 +280,12 @@ func newReader(r io.Reader, progress func(Summary)) (*reader, error) {
 		return nil, err
 	}
 	fields := codec.NewReader(rec[1:])
-	switch written := fields.Uint(); {
+	switch f.level = fields.Uint(); {
 	case rec[0] != kindBegin || fields.Err() != nil:
 		return nil, f.invalid("its first record is missing")
-	case written > release.FormatLevel:
+	case f.level > release.FormatLevel:
 		return nil, fmt.Errorf("%w: it has format level %d, and this version reads up to %d; use "+
-			"the version that wrote it", ErrInvalid, written, release.FormatLevel)
+			"the version that wrote it", ErrInvalid, f.level, release.FormatLevel)
 	}
 	f.Began = time.Unix(0, int64(fields.Uint()))
 	f.count(rec)

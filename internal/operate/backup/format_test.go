@@ -14,14 +14,12 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/release"
-	"github.com/shoalmq/shoal/internal/broker/admission"
+	"github.com/shoalmq/shoal/internal/broker/bans"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/tables"
-	"github.com/shoalmq/shoal/internal/state/cursor"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/record"
 	core "github.com/shoalmq/shoal/internal/state/session"
-	"github.com/shoalmq/shoal/internal/state/sessioncopy"
 	"github.com/shoalmq/shoal/internal/state/table"
 	"github.com/shoalmq/shoal/internal/testkit/formattest"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
@@ -29,13 +27,13 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-func sampleSession() *sessioncopy.Copy {
-	return &sessioncopy.Copy{
+func sampleSession() *fsm.SessionCopy {
+	return &fsm.SessionCopy{
 		ClientID: "client", Expiry: 601, DisconnectedAt: 602, Last: 603, Received: []uint16{604},
 		Creator: fsm.Creator{
 			Known: true, Name: "user", Tenant: "tenant", Queue: fsm.QueueLimits{Messages: 605, Bytes: 606},
 		},
-		Subscriptions: []sessioncopy.Subscription{{Subscription: packets.Subscription{
+		Subscriptions: []fsm.CopiedSubscription{{Subscription: packets.Subscription{
 			TopicFilter: "a/#", QoS: 2, NoLocal: true, RetainAsPublished: true, RetainHandling: 1,
 		}, IDs: []uint32{607}}},
 		Entries: []core.Entry{{
@@ -51,7 +49,7 @@ func sampleRecords() [][]byte {
 	will := codec.AppendBytes(codec.AppendString(append(record.New(), 5, 1), "will"), []byte("gone"))
 	will = record.AppendProperties(append(will, 0, 0), &packets.Properties{})
 	return [][]byte{
-		admission.AppendBan([]byte{kindBan}, &admission.Ban{ClientID: "banned", Reason: "reason"}),
+		bans.Append([]byte{kindBan}, &bans.Ban{ClientID: "banned", Reason: "reason"}),
 		retainedRecord(formattest.Message()),
 		willRecord(engine.WillCopy{ClientID: "client", Encoded: will}),
 		sessionRecord(s), subscriptionRecord(&s.Subscriptions[0]),
@@ -88,18 +86,18 @@ func fileOf(t testing.TB, records ...[]byte) []byte {
 }
 
 func TestFormat(t *testing.T) {
-	formattest.Full(t, &sampleSession().Subscriptions[0], "Subscription.RetainedPending",
-		"Subscription.Cursor")
+	formattest.Full(t, &sampleSession().Subscriptions[0], "CopiedSubscription.RetainedPending",
+		"CopiedSubscription.Cursor")
 	formattest.Check(t, func(f *formattest.File) {
 		pending := sampleSession().Subscriptions[0]
 		pending.RetainedPending = true
 		rec := f.Bytes("subscription with retained messages pending", subscriptionRecord(&pending))
 		require.Equal(t, pending, readSubscription(codec.NewReader(rec[1:])))
-		pending.Cursor = &cursor.Cursor{Position: 620, Data: []byte("data")}
+		pending.Cursor = &core.Cursor{Position: 620, Data: []byte("data")}
 		withCursor := f.Bytes("subscription with a cursor", subscriptionRecord(&pending))
 		require.Equal(t, pending, readSubscription(codec.NewReader(withCursor[1:])))
-		f.Bytes("request with cursors", cursorsRequest(&sessioncopy.Copy{
-			ClientID: "client", Last: 621, Subscriptions: []sessioncopy.Subscription{pending},
+		f.Bytes("request with cursors", cursorsRequest(&fsm.SessionCopy{
+			ClientID: "client", Last: 621, Subscriptions: []fsm.CopiedSubscription{pending},
 		}))
 
 		kinds := []byte{kindBegin, kindEnd}
@@ -114,7 +112,7 @@ func TestFormat(t *testing.T) {
 		require.Equal(t, Summary{
 			sampleTime, 1, 1, 2, 1, 1, 1, 0, int64(len(file)), "", 0, 0, read.Names, "", "",
 		}, read.Summary)
-		require.Equal(t, sessionRecord(sampleSession()), sessionRecord(c.sessions[0].Copy))
+		require.Equal(t, sessionRecord(sampleSession()), sessionRecord(c.sessions[0].SessionCopy))
 		require.Equal(t, sampleSession().Subscriptions, c.sessions[0].Subscriptions)
 
 		file = f.Bytes("backup with a shared body", fileOf(t, sharingRecords()...))
@@ -184,7 +182,7 @@ func TestErrorsSayWhatIsWrong(t *testing.T) {
 	for want, data := range map[string][]byte{
 		"has format level":    later.Bytes(),
 		"gunzip":              {0x1f, 0x8b, 8},
-		"does not begin with": []byte(`{"error": "not authorized"}`),
+		"does not start with": []byte(`{"error": "not authorized"}`),
 		"is there twice":      fileOf(t, records[3], records[3]),
 		"kind 8 is wrong":     fileOf(t, records[3], records[5], records[5]),
 		"kind 7 is wrong":     fileOf(t, records[4]),

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
-	"github.com/shoalmq/shoal/internal/broker/admission"
+	"github.com/shoalmq/shoal/internal/broker/bans"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/record"
@@ -29,14 +29,14 @@ func (q *queues) importRetained(ctx context.Context, list []*core.Message) error
 }
 
 // importBans adds those of the bans that have not ended, and returns when they are stored.
-func (q *queues) importBans(ctx context.Context, list []admission.Ban) error {
+func (q *queues) importBans(ctx context.Context, list []bans.Ban) error {
 	var commands [][]byte
 	now := time.Now()
 	for _, ban := range list {
 		switch {
 		case !ban.Until.IsZero() && !ban.Until.After(now):
 		case q.cl != nil:
-			commands = append(commands, admission.BanCommand(ban, false, now))
+			commands = append(commands, bans.Command(ban, false, now))
 		default:
 			if _, err := q.b.Bans().Apply(ban, false, now); err != nil {
 				return err
@@ -48,7 +48,7 @@ func (q *queues) importBans(ctx context.Context, list []admission.Ban) error {
 
 // importWills treats the wills as those of connections that a crash has ended: each is published
 // after its delay, unless its client connects before, and at once if the client has no session.
-// That begins only with publishWills.
+// That starts only with publishWills.
 func (q *queues) importWills(ctx context.Context, list []engine.WillCopy) error {
 	var commands [][]byte
 	for _, w := range list {
@@ -67,7 +67,7 @@ func (q *queues) importWills(ctx context.Context, list []engine.WillCopy) error 
 // changes. Without a cluster there are no commands, and it waits for the store.
 func (q *queues) commit(ctx context.Context, commands [][]byte) error {
 	if q.cl == nil {
-		return q.b.FlushImported(ctx)
+		return q.b.FlushStore(ctx)
 	}
 	results := make(chan error, len(commands))
 	for _, cmd := range commands {

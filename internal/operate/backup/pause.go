@@ -75,7 +75,7 @@ func (s *Service) askAll(ctx context.Context, request []byte) error {
 	return errors.Join(results...)
 }
 
-// servePause begins or prolongs the pause of a restore on this node.
+// servePause starts or prolongs the pause of a restore on this node.
 func (s *Service) servePause(ctx context.Context, number uint64) error {
 	s.mu.Lock()
 	if p := s.pauses[number]; p != nil {

@@ -18,7 +18,6 @@ import (
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/record"
 	core "github.com/shoalmq/shoal/internal/state/session"
-	"github.com/shoalmq/shoal/internal/state/sessioncopy"
 )
 
 // A restore reads the queues from the file again, in steps, and lets each step leave memory before
@@ -27,7 +26,7 @@ import (
 
 // target is a session that is being restored.
 type target struct {
-	*sessioncopy.Copy // without entries
+	*fsm.SessionCopy // without entries
 	// offset is the place in the file from which the next entry is searched.
 	offset int64
 	// left is the number of entries that are still to be read.
@@ -38,7 +37,8 @@ type target struct {
 
 	stored  *fsm.Session
 	session *engine.Session // while it lacks entries, and has no subscriptions
-	// exists is set for a session that the program has created on the node owner since its start.
+	// exists is set for a session that the application has created on the node owner since its
+	// start.
 	exists  bool
 	owner   string
 	pending []core.Entry // those of the present step
@@ -112,7 +112,7 @@ func (q *queues) peek(t *target) (e storedEntry, next int64, err error) {
 func (q *queues) complete(e *storedEntry) error {
 	m := e.Msg
 	shiftMessage(m, -q.correction)
-	e.Listed = e.Listed && q.b.MarksListed()
+	e.Listed = e.Listed && q.b.StoresBroadcasts()
 	if e.body != 0 {
 		m.Payload = q.payloads[e.body]
 		if m.Payload == nil {
@@ -239,7 +239,7 @@ func (q *queues) restoreGroupEntries() error {
 			continue
 		}
 		t := group[i%len(group)]
-		isMember := func(sub sessioncopy.Subscription) bool {
+		isMember := func(sub fsm.CopiedSubscription) bool {
 			return sub.TopicFilter == e.Share && sub.QoS > 0
 		}
 		sub := t.Subscriptions[slices.IndexFunc(t.Subscriptions, isMember)]
@@ -290,7 +290,7 @@ func (q *queues) endStep() error {
 		}
 	}
 	q.beginStep()
-	return errors.Join(ctx.Err(), q.b.FlushImported(ctx))
+	return errors.Join(ctx.Err(), q.b.FlushStore(ctx))
 }
 
 func (q *queues) beginStep() {

@@ -9,12 +9,12 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
-	"github.com/shoalmq/shoal/internal/broker/admission"
+	"github.com/shoalmq/shoal/internal/broker/bans"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/state/record"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/state/table"
-	"github.com/shoalmq/shoal/internal/store/spool"
+	"github.com/shoalmq/shoal/internal/store/sessionkv"
 	"github.com/shoalmq/shoal/topics"
 )
 
@@ -36,7 +36,7 @@ func Check(ctx context.Context, r io.Reader, progress func(Summary)) (Summary, e
 type contents struct {
 	correction int64 // of the clock of the broker that restores; see shiftRecord
 
-	bans     []admission.Ban
+	bans     []bans.Ban
 	retained []*core.Message
 	wills    []engine.WillCopy
 	records  []table.Record
@@ -121,7 +121,7 @@ func (c *contents) read(r io.Reader, progress func(Summary), next func() error) 
 
 var errRecord = errors.New("a field has an impossible value")
 
-// maxSeq is more than the number of any entry, and leaves room for the numbers of later ones.
+// maxSeq is more than the number of any entry, and leaves space for the numbers of later ones.
 const maxSeq = 1 << 62
 
 // add checks one record, and adds it. A checksum does not show that a broker has written it.
@@ -135,7 +135,7 @@ func (c *contents) add(kind byte, r *codec.Reader, offset int64) error {
 		}
 		return nil
 	case kindBan:
-		ban, err := admission.ReadBan(r).Normalise(time.Time{}, false)
+		ban, err := bans.Read(r).Normalise(time.Time{}, false)
 		c.bans = append(c.bans, ban)
 		return err
 	case kindTable:
@@ -158,7 +158,7 @@ func (c *contents) add(kind byte, r *codec.Reader, offset int64) error {
 		c.wills = append(c.wills, w)
 		return w.Check()
 	case kindSession:
-		return c.addSession(&target{Copy: readSession(r), offset: offset})
+		return c.addSession(&target{SessionCopy: readSession(r), offset: offset})
 	case kindSubscription:
 		s := readSubscription(r)
 		if c.last == nil || s.QoS > 2 || s.RetainHandling > 2 || !areIdentifiers(s.IDs) {
@@ -218,7 +218,7 @@ func (c *contents) addEntry(e storedEntry, offset int64) error {
 // countBody records the payload of an entry, and whether another entry has it too.
 func (c *contents) countBody(e *storedEntry, offset int64) {
 	c.queuedBytes += int64(e.Msg.Cost())
-	isBody := len(e.Msg.Payload) >= spool.ShareFrom
+	isBody := len(e.Msg.Payload) >= sessionkv.ShareFrom
 	if isBody {
 		c.bodies.add(offset)
 	}

@@ -9,19 +9,19 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/broker/admission"
+	"github.com/shoalmq/shoal/internal/broker/bans"
 	"github.com/shoalmq/shoal/internal/broker/engine"
-	"github.com/shoalmq/shoal/internal/broker/ownqueue"
 	"github.com/shoalmq/shoal/internal/operate/inspect"
+	"github.com/shoalmq/shoal/internal/state/naming"
 )
 
 // This file has what a restore does about the sessions, retained messages and bans of a broker that
 // is not empty.
 
-// persistentClients returns the ClientIDs of the persistent sessions, but not those of the program,
-// which creates them when it starts.
+// persistentClients returns the ClientIDs of the persistent sessions, but not those of the
+// application, which creates them when it starts.
 func (s *Service) persistentClients() []string {
-	return slices.DeleteFunc(s.b.ClientIDs(true), ownqueue.IsReserved)
+	return slices.DeleteFunc(s.b.ClientIDs(true), naming.IsReserved)
 }
 
 // deletesAtOnce is how many sessions are deleted concurrently.
@@ -36,7 +36,7 @@ func (s *Service) empty(in *inspect.Inspector, c *contents, gone *names) error {
 	clients := s.persistentClients()
 	for _, t := range c.sessions {
 		restored[t.ClientID] = true
-		if _, exists := s.ownerOf(t.ClientID); exists && !ownqueue.IsReserved(t.ClientID) {
+		if _, exists := s.ownerOf(t.ClientID); exists && !naming.IsReserved(t.ClientID) {
 			clients = append(clients, t.ClientID)
 		}
 	}
@@ -74,7 +74,7 @@ func (s *Service) empty(in *inspect.Inspector, c *contents, gone *names) error {
 			return err
 		}
 	}
-	whom := func(b admission.Ban) string {
+	whom := func(b bans.Ban) string {
 		return fmt.Sprintf("%q %q %v", b.ClientID, b.Principal, b.Address)
 	}
 	clear(restored)
@@ -124,7 +124,7 @@ func isUnanswered(err error) bool {
 func (s *Service) leaveOutExisting(c *contents) {
 	exists := func(id string) bool {
 		_, ok := s.ownerOf(id)
-		return ok && !ownqueue.IsReserved(id)
+		return ok && !naming.IsReserved(id)
 	}
 	var left names
 	c.sessions = slices.DeleteFunc(c.sessions, func(t *target) bool {

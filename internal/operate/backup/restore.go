@@ -11,16 +11,14 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/errs"
-	"github.com/shoalmq/shoal/internal/broker/admission"
+	"github.com/shoalmq/shoal/internal/broker/bans"
 	"github.com/shoalmq/shoal/internal/broker/engine"
-	"github.com/shoalmq/shoal/internal/broker/ownqueue"
-	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/operate/inspect"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/internal/state/fsm"
+	"github.com/shoalmq/shoal/internal/state/naming"
 	"github.com/shoalmq/shoal/internal/state/record"
 	core "github.com/shoalmq/shoal/internal/state/session"
-	"github.com/shoalmq/shoal/internal/state/sessioncopy"
 	"github.com/shoalmq/shoal/internal/state/table"
 	"github.com/shoalmq/shoal/internal/store/kv"
 )
@@ -103,10 +101,14 @@ func (s *Service) Restore(ctx context.Context, r io.Reader, o *RestoreOptions) (
 	if err != nil {
 		return Summary{}, cmp.Or(in.failed, err)
 	}
+	if f.level > uint64(s.level()) { // the nodes of the earlier release could not read its messages
+		return Summary{}, errs.Invalidf("shoal: nothing was restored: the backup has format level "+
+			"%d, and the cluster has %d; upgrade all nodes first", f.level, s.level())
+	}
 	c.correction = s.b.Clock().Correction()
 	for _, t := range c.sessions {
-		shiftSession(t.Copy, -c.correction)
-		t.stored, err = s.b.ToStored(t.Copy)
+		shiftSession(t.SessionCopy, -c.correction)
+		t.stored, err = s.b.ToStored(t.SessionCopy)
 		if err != nil {
 			return Summary{}, fmt.Errorf("shoal: nothing was restored: %w", err)
 		}
@@ -192,7 +194,7 @@ func (s *Service) planTables(records []table.Record, o *RestoreOptions,
 	return changesOf(records, besides), others
 }
 
-// finish ends a restore that has begun to change the broker, and returns its result.
+// finish ends a restore that has started to change the broker, and returns its result.
 func (s *Service) finish(done *Summary, o *RestoreOptions, err error) (Summary, error) {
 	if done.Resumed != "" { // also after an error, because a second restore would find them active
 		s.b.Logger().Warn("the restore makes tenants active that were suspended or deleted; suspend "+
@@ -260,7 +262,7 @@ func (s *Service) checkEmpty(c *contents) error {
 	}
 	for _, copied := range c.sessions {
 		_, exists := s.ownerOf(copied.ClientID)
-		if exists && !ownqueue.IsReserved(copied.ClientID) {
+		if exists && !naming.IsReserved(copied.ClientID) {
 			return fmt.Errorf("%w: the client %q is connected, and has a session in the backup; keep "+
 				"clients away until the backup is restored", ErrNotEmpty, copied.ClientID)
 		}
@@ -301,10 +303,10 @@ func inSteps[T any](life context.Context, list []T, size func(T) int, report fun
 
 // apply changes the broker. Retained messages follow the sessions, by which they find their
 // tenants. Tables come after all data of clients, because they may let clients in, or have messages
-// that are due. Wills are published last: their users and their rights may be in the tables.
+// that are due. Wills are published last: their users and their permissions may be in the tables.
 func (q *queues) apply(changes []tableChange) error {
 	life := q.b.Life()
-	banSize := func(ban admission.Ban) int {
+	banSize := func(ban bans.Ban) int {
 		return len(ban.ClientID) + len(ban.Principal) + len(ban.Reason)
 	}
 	if err := inSteps(life, q.bans, banSize, q.report, q.importBans); err != nil {
@@ -399,7 +401,7 @@ func (q *queues) createSessions(list []*target) (n int, releases []func(), err e
 		t.owner, t.exists = q.ownerOf(t.ClientID)
 		if t.exists {
 			release()
-			if !ownqueue.IsReserved(t.ClientID) {
+			if !naming.IsReserved(t.ClientID) {
 				return n, releases, fmt.Errorf("the client %q has connected meanwhile", t.ClientID)
 			}
 			if err := q.appendTo(ctx, t, entries); err != nil {
@@ -447,7 +449,7 @@ func (q *queues) subscribe(ctx context.Context, list []*target) error {
 			return fmt.Errorf("session %q: %w", t.ClientID, err)
 		}
 	}
-	if err := q.b.FlushImported(ctx); err != nil || q.cl == nil {
+	if err := q.b.FlushStore(ctx); err != nil || q.cl == nil {
 		return err
 	}
 	return q.cl.Routes().AwaitAllPropagated(ctx)
@@ -459,10 +461,10 @@ func (q *queues) startExpiry(ctx context.Context, list []*target) error {
 			t.session.ImportExpiry(t.Expiry)
 		}
 	}
-	return q.b.FlushImported(ctx)
+	return q.b.FlushStore(ctx)
 }
 
-// appendTo gives messages to a session that the program has created since its start.
+// appendTo gives messages to a session that the application has created since its start.
 func (s *Service) appendTo(ctx context.Context, t *target, entries []core.Entry) error {
 	entries = slices.DeleteFunc(entries, func(e core.Entry) bool {
 		return e.State == core.Released
@@ -475,22 +477,22 @@ func (s *Service) appendTo(ctx context.Context, t *target, entries []core.Entry)
 	return err
 }
 
-// giveCursors completes the sessions that the program has created since its start: those of
+// giveCursors completes the sessions that the application has created since its start: those of
 // streams, or the others.
 func (s *Service) giveCursors(ctx context.Context, list []*target, ofHistories bool) error {
 	for _, t := range list {
-		_, _, isHistory := streamname.SplitSession(t.ClientID)
+		_, _, isHistory := naming.SplitStreamID(t.ClientID)
 		if !t.exists || isHistory != ofHistories {
 			continue
 		}
-		if _, err := s.ask(ctx, t.owner, cursorsRequest(t.Copy)); err != nil {
+		if _, err := s.ask(ctx, t.owner, cursorsRequest(t.SessionCopy)); err != nil {
 			return fmt.Errorf("session %q: %w", t.ClientID, err)
 		}
 	}
 	return nil
 }
 
-func cursorsRequest(c *sessioncopy.Copy) []byte {
+func cursorsRequest(c *fsm.SessionCopy) []byte {
 	request := codec.AppendString(newRequest(askCursors, 0), c.ClientID)
 	request = codec.AppendUint(request, c.Last)
 	for i := range c.Subscriptions {

@@ -14,7 +14,6 @@ import (
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/record"
 	core "github.com/shoalmq/shoal/internal/state/session"
-	"github.com/shoalmq/shoal/internal/state/sessioncopy"
 )
 
 // Node is what a backup needs from a node of a cluster. Package node implements it.
@@ -24,7 +23,7 @@ type Node interface {
 	OwnSession(ctx context.Context, id string) (s *engine.Session, own bool, err error)
 	// ImportSessions is Broker.ImportSessions for a cluster.
 	ImportSessions(ctx context.Context, list []engine.FailoverSession) error
-	// PublishWills begins the delays of the wills that a restore has given to this node.
+	// PublishWills starts the delays of the wills that a restore has given to this node.
 	PublishWills()
 }
 
@@ -75,7 +74,7 @@ const askRest byte = 8
 // records of its subscriptions follow.
 const askCursors byte = 9
 
-// askPause begins or prolongs the pause of a restore, and askResume ends it; see pause.go.
+// askPause starts or prolongs the pause of a restore, and askResume ends it; see pause.go.
 const (
 	askPause  byte = 10
 	askResume byte = 11
@@ -137,7 +136,7 @@ const (
 
 // copying has the subscriptions and entries of a session that no page has had yet.
 type copying struct {
-	*sessioncopy.Copy
+	*fsm.SessionCopy
 	session *engine.Session // has the entries beyond those, if More is set
 	loose   []core.Entry    // messages of groups that belong to no session
 }
@@ -271,7 +270,7 @@ func (s *Service) servePage(ctx context.Context, kind byte, number uint64,
 		return nil, ctx.Err()
 	}
 	if kind == askGroups {
-		p.rest = &copying{Copy: new(sessioncopy.Copy)}
+		p.rest = &copying{SessionCopy: new(fsm.SessionCopy)}
 		p.rest.loose, err = p.recorded()
 	}
 	for r.More() {
@@ -310,7 +309,7 @@ func (s *Service) nextRecord(ctx context.Context, p *part, answer *page) (rec []
 		if !own {
 			answer.elsewhere = append(answer.elsewhere, id)
 		} else if p.rest != nil && p.rest.Expiry > 0 {
-			rec = sessionRecord(p.rest.Copy)
+			rec = sessionRecord(p.rest.SessionCopy)
 		}
 	case len(c.Subscriptions) > 0:
 		rec = subscriptionRecord(&c.Subscriptions[0])
@@ -323,7 +322,7 @@ func (s *Service) nextRecord(ctx context.Context, p *part, answer *page) (rec []
 		c.Entries = c.Entries[1:]
 	case c.More:
 		var own bool
-		c.loose, own, err = c.session.CopyMore(ctx, c.Copy)
+		c.loose, own, err = c.session.CopyMore(ctx, c.SessionCopy)
 		if !own {
 			p.rest = nil
 			answer.elsewhere = append(answer.elsewhere, c.ClientID)
@@ -338,7 +337,7 @@ func (s *Service) nextRecord(ctx context.Context, p *part, answer *page) (rec []
 	return rec, err
 }
 
-// copySession begins to copy a session. It returns nil if that has ended. For own, see
+// copySession starts to copy a session. It returns nil if that has ended. For own, see
 // Node.OwnSession.
 func (s *Service) copySession(ctx context.Context, id string) (c *copying, own bool, err error) {
 	session, own, err := s.ownSession(ctx, id)
@@ -349,7 +348,7 @@ func (s *Service) copySession(ctx context.Context, id string) (c *copying, own b
 	if !own {
 		return nil, false, nil
 	}
-	return &copying{Copy: copied, session: session}, true, nil
+	return &copying{SessionCopy: copied, session: session}, true, nil
 }
 
 func restRequest(clientID string, after, last uint64) []byte {
@@ -358,7 +357,7 @@ func restRequest(clientID string, after, last uint64) []byte {
 }
 
 func (s *Service) serveRest(ctx context.Context, r *codec.Reader) ([]byte, error) {
-	c := &sessioncopy.Copy{ClientID: r.String(), After: r.Uint(), Last: r.Uint(), Expiry: 1}
+	c := &fsm.SessionCopy{ClientID: r.String(), After: r.Uint(), Last: r.Uint(), Expiry: 1}
 	session, own, err := s.ownSession(ctx, c.ClientID)
 	var loose []core.Entry
 	if session != nil {
@@ -402,11 +401,11 @@ func (s *Service) serveAppend(ctx context.Context, r *codec.Reader) error {
 	if session == nil {
 		return fmt.Errorf("the session %q has moved or ended", id)
 	}
-	return errors.Join(session.Append(entries), s.b.FlushImported(ctx))
+	return errors.Join(session.Append(entries), s.b.FlushStore(ctx))
 }
 
 func (s *Service) serveCursors(ctx context.Context, r *codec.Reader) error {
-	c := &sessioncopy.Copy{ClientID: r.String(), Last: r.Uint()}
+	c := &fsm.SessionCopy{ClientID: r.String(), Last: r.Uint()}
 	for r.More() {
 		rec := codec.NewReader(r.Bytes())
 		rec.Byte() // kindSubscription
@@ -419,7 +418,7 @@ func (s *Service) serveCursors(ctx context.Context, r *codec.Reader) error {
 	if session == nil {
 		return fmt.Errorf("the session %q has moved or ended", c.ClientID)
 	}
-	return errors.Join(session.ImportCursors(c), s.b.FlushImported(ctx))
+	return errors.Join(session.ImportCursors(c), s.b.FlushStore(ctx))
 }
 
 // requestTimeout is how long a node may take to answer, and a cluster to have a leader.

@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 )
 
-// source is a backup that is read once from its beginning, and then again in any order.
+// source is a backup that is read once from its start, and then again in any order.
 type source struct {
 	io.Reader
 	again  io.ReaderAt
@@ -40,12 +40,12 @@ func newSource(r io.Reader, dir string) (*source, error) {
 const withoutCopy = "a server that starts with -restore FILE needs no copy"
 
 func noCopy(err error) error {
-	return fmt.Errorf("shoal: nothing was restored, because a restore needs room for a copy of the "+
+	return fmt.Errorf("shoal: nothing was restored, because a restore needs space for a copy of the "+
 		"backup (%s): %w", withoutCopy, err)
 }
 
 // diskFull explains the error of a store that has run out of space. The copy is deleted before
-// anybody can look at the disk, which then seems to have room.
+// anybody can look at the disk, which then seems to have space.
 func (s *source) diskFull(err error) error {
 	if s.copy == nil {
 		return fmt.Errorf("the disk is full: %w", err)

@@ -4,8 +4,8 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/operate/inspect"
+	"github.com/shoalmq/shoal/internal/state/naming"
 )
 
 // checkStreams returns an error if a stream of the backup has used positions in this broker. The
@@ -13,14 +13,14 @@ import (
 func checkStreams(ctx context.Context, in *inspect.Inspector, c *contents) error {
 	restored := make(map[string]string) // the names of the streams, by their ClientIDs
 	for _, t := range c.sessions {
-		if name, _, ok := streamname.SplitSession(t.ClientID); ok {
+		if name, _, ok := naming.SplitStreamID(t.ClientID); ok {
 			restored[t.ClientID] = name
 		}
 	}
 	if len(restored) == 0 {
 		return nil
 	}
-	histories, err := in.Histories(ctx, streamname.SessionPrefix)
+	histories, err := in.Histories(ctx, naming.StreamPrefix)
 	if err != nil {
 		return err
 	}

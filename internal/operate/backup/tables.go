@@ -48,7 +48,7 @@ type tableChange struct {
 }
 
 // changesOf returns the changes that write records and delete others. Those of a table are
-// together, so that one write can have them all, and begin with the deletions.
+// together, so that one write can have them all, and start with the deletions.
 func changesOf(records, deleted []table.Record) (changes []tableChange) {
 	for _, r := range deleted {
 		changes = append(changes, tableChange{r, true})
@@ -134,8 +134,8 @@ func (s *Service) restoreRecords(changes []tableChange, report func()) error {
 	return nil
 }
 
-// markUnfinished records that a restore has begun, so that the status shows it if it does not end.
-// A restore does not depend on that.
+// markUnfinished records that a restore has started, so that the status shows it if it does not
+// end. A restore does not depend on that.
 func (s *Service) markUnfinished(backup *Summary, o *RestoreOptions) {
 	text := "the backup of " + backup.Began.UTC().Format(time.RFC3339)
 	if len(o.Tables) > 0 {

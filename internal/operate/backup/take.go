@@ -16,9 +16,9 @@ import (
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/release"
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/broker/admission"
+	"github.com/shoalmq/shoal/internal/broker/bans"
+	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/record"
-	"github.com/shoalmq/shoal/internal/state/sessioncopy"
 	"github.com/shoalmq/shoal/internal/state/table"
 )
 
@@ -31,7 +31,7 @@ type taking struct {
 	out     *writer
 	records []table.Record // of the tables
 	// session is the last one that was written, with the number of its last entry so far in After.
-	session *sessioncopy.Copy
+	session *fsm.SessionCopy
 }
 
 const (
@@ -187,7 +187,7 @@ func (t *taking) writeShared(ctx context.Context) error {
 		}
 	}
 	for _, ban := range t.b.Bans().InEffect() {
-		if err := t.out.write(admission.AppendBan([]byte{kindBan}, &ban)); err != nil {
+		if err := t.out.write(bans.Append([]byte{kindBan}, &ban)); err != nil {
 			return err
 		}
 	}

@@ -6,14 +6,14 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/release"
+	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
-	"github.com/shoalmq/shoal/internal/state/sessioncopy"
 )
 
 // Write writes a backup of data that comes from no running broker. A session is not used after the
 // next one was asked for.
 func Write(w io.Writer, began time.Time, retained []*core.Message,
-	sessions iter.Seq[*sessioncopy.Copy],
+	sessions iter.Seq[*fsm.SessionCopy],
 ) error {
 	f := newWriter(w, release.FormatLevel, began, nil)
 	// After an error of w, nothing more is written, and finish returns it.

@@ -11,10 +11,8 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
-	"github.com/shoalmq/shoal/internal/broker/streamname"
-	"github.com/shoalmq/shoal/internal/broker/tenancy"
+	"github.com/shoalmq/shoal/internal/state/naming"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -29,17 +27,17 @@ func actOnClient[Request, Answer any](ctx context.Context, in *Inspector, client
 	return actOnOwner(ctx, in, clientID, limit, ask, r)
 }
 
-// refuseOwn returns an error for the ClientID of one of the broker's own sessions. An action that
-// suits a client would erase a stream, or stop a bridge or a service.
+// refuseOwn returns an error for the ClientID of a system session. An action that suits a client
+// would erase a stream, or stop a bridge or a service.
 func refuseOwn(clientID string) error {
-	if !engine.IsOwnSession(clientID) {
+	if !naming.IsReserved(clientID) {
 		return nil
 	}
-	if stream, _, ok := streamname.SplitSession(clientID); ok {
-		return invalid("%.200q is the history of a stream, and no client; once the stream is removed, "+
+	if stream, _, ok := naming.SplitStreamID(clientID); ok {
+		return invalid("%.200q is the history of a stream, not a client; once the stream is removed, "+
 			"delete it with shoalctl streams delete %.200s (in Go, streams.Delete)", clientID, stream)
 	}
-	return invalid("%.200q is a session of the broker itself, and no client; once its bridge or "+
+	return invalid("%.200q is a system session, not a client; once its bridge or "+
 		"subscription is removed, delete it with shoalctl consumers delete %.200s (in Go, "+
 		"Broker.DeleteConsumer)", clientID, consumerOf(clientID))
 }
@@ -140,9 +138,9 @@ func (in *Inspector) Subscribe(ctx context.Context, clientID string, s packets.S
 		return invalid("a shared subscription must not have No Local [MQTT-3.8.3-4]")
 	}
 	// The session knows the prefix only while its client is connected.
-	prefix := tenancy.Prefix(tenantOf(clientID))
+	prefix := naming.TenantPrefix(tenantOf(clientID))
 	if !strings.HasPrefix(matchOf(s.TopicFilter), prefix) {
-		return invalid("the filter is %.200q; for this client it must begin with %q, or have that "+
+		return invalid("the filter is %.200q; for this client it must start with %q, or have that "+
 			"behind the name of a shared group", s.TopicFilter, prefix)
 	}
 	_, err := actOnClient(ctx, in, clientID, actionTimeout, in.subscribe,

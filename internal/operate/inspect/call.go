@@ -14,12 +14,11 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/sorted"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
-	"github.com/shoalmq/shoal/internal/broker/recheck"
-	"github.com/shoalmq/shoal/internal/broker/view"
+	"github.com/shoalmq/shoal/internal/broker/monitor"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
-	"github.com/shoalmq/shoal/internal/operate/rebalance"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -37,14 +36,14 @@ type Inspector struct {
 	cluster *engine.Cluster // nil without a cluster
 	pacer   pacer
 
-	clients       list[sessionQuery, view.Client]
-	subscriptions list[SubscriptionQuery, view.ClientSubscription]
+	clients       list[sessionQuery, monitor.Client]
+	subscriptions list[SubscriptionQuery, monitor.ClientSubscription]
 	filters       list[FilterQuery, FilterCount]
 	groups        list[FilterQuery, SharedGroup]
 
 	owner       call[string, placement]
-	client      call[clientRequest, view.ClientDetail]
-	queue       call[partRequest[QueueQuery], part[view.QueuedMessage]]
+	client      call[clientRequest, monitor.ClientDetail]
+	queue       call[partRequest[QueueQuery], part[monitor.QueuedMessage]]
 	explain     call[ExplainRequest, Explanation]
 	mayPublish  call[ExplainRequest, Finding]
 	status      call[none, statusAnswer]
@@ -55,18 +54,18 @@ type Inspector struct {
 	unsubscribe call[subscriptionRequest, bool]
 	drain       call[int, none]
 	send        call[sendRequest, none]
-	revoke      call[recheck.User, none]
+	revoke      call[access.User, none]
 	consumers   call[uint64, consumersAnswer]
 	poll        call[pollRequest, pollAnswer]
-	histories   call[[]string, map[string]view.History]
+	histories   call[[]string, map[string]monitor.History]
 
 	undrain     call[none, none]
 	formerDrops call[none, map[string]uint64]
-	ranked      call[rankRequest, part[view.Client]]
-	load        call[loadRequest, rebalance.Load]
+	ranked      call[rankRequest, part[monitor.Client]]
+	load        call[loadRequest, nodeLoad]
 	candidates  call[candidatesRequest, []string]
 	redirect    call[redirectRequest, int]
-	progress    call[bool, rebalance.Status]
+	progress    call[bool, RebalanceStatus]
 	inventory   call[none, inventory.Node]
 	settings    call[none, []inventory.Setting]
 	samples     call[time.Time, []inventory.Sample]
@@ -74,7 +73,7 @@ type Inspector struct {
 	letters    letterCalls
 	rates      rateMeter
 	order      sorted.Listing[orderOf, rank]
-	rebalancer rebalance.Rebalancer
+	rebalancer rebalancer
 	timeline   timeline
 	describers describers
 }
@@ -164,7 +163,7 @@ type answer[T any] struct {
 	Error  *remoteError `json:",omitempty"`
 }
 
-// requestPrefix begins the names of the requests of this package.
+// requestPrefix starts the names of the requests of this package.
 const requestPrefix = "inspect/"
 
 // handle makes serve answer the requests of a name, and returns the function that sends them.
@@ -283,7 +282,7 @@ func (in *Inspector) begin(ctx context.Context) error {
 	return in.b.AwaitCurrent(ctx)
 }
 
-// beginLocal is begin for an operation on the nodes themselves, or one that shows what each node
+// beginLocal is start for an operation on the nodes themselves, or one that shows what each node
 // has and names those that do not answer. An operator needs these to repair a cluster, so they work
 // on a node that does not serve.
 func (in *Inspector) beginLocal(ctx context.Context) error {
@@ -487,7 +486,8 @@ func askOwner[Request, Answer any](ctx context.Context, in *Inspector, clientID 
 	case errors.Is(err, errs.ErrNoSession), errors.Is(err, errs.ErrNotConnected):
 		err = fmt.Errorf("%w: %q", err, clientID)
 	case errors.Is(err, engine.ErrSessionBusy):
-		err = &UnansweredError{[]Unanswered{{owner, "the session is moving or failing over"}}}
+		const reason = "the session is moving or failing over"
+		err = &UnansweredError{[]Unanswered{{Node: owner, Reason: reason}}}
 	case silent, errors.Is(err, context.DeadlineExceeded):
 		err = &UnansweredError{[]Unanswered{unanswered(owner, err)}}
 	}

@@ -1,7 +1,7 @@
 package inspect
 
 import (
-	"github.com/shoalmq/shoal/internal/broker/admission"
+	"github.com/shoalmq/shoal/internal/broker/bans"
 	"github.com/shoalmq/shoal/internal/state/record"
 )
 
@@ -16,7 +16,7 @@ func (in *Inspector) Checksums() map[string]uint64 {
 	}
 	for _, ban := range in.b.BanList().Snapshot() {
 		if ban.Until.IsZero() {
-			sums.Add("bans", admission.AppendBan(nil, &ban))
+			sums.Add("bans", bans.Append(nil, &ban))
 		}
 	}
 	for _, r := range in.b.Tables().All() {

@@ -10,26 +10,26 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/ipnet"
-	"github.com/shoalmq/shoal/internal/broker/view"
+	"github.com/shoalmq/shoal/internal/broker/monitor"
 )
 
 // sessionQuery is a ClientQuery as the nodes get it.
 type sessionQuery struct {
 	ClientQuery
-	// OnlyClients leaves out the broker's own sessions.
+	// OnlyClients leaves out the system sessions.
 	OnlyClients bool `json:",omitempty"`
 }
 
 // Clients returns a page of the sessions of clients. Their keys are the ClientIDs.
 func (in *Inspector) Clients(ctx context.Context, q ClientQuery, p Paging,
-) (Page[view.Client], error) {
+) (Page[monitor.Client], error) {
 	err := cmp.Or(checkText("Prefix", q.Prefix), checkText("Search", q.Search),
 		checkText("User", q.User))
 	switch {
-	case q.State != "" && q.State != view.Connected && q.State != view.Disconnected:
-		err = invalid("the state is %q; use %q or %q", q.State, view.Connected, view.Disconnected)
+	case q.State != "" && q.State != monitor.Connected && q.State != monitor.Disconnected:
+		err = invalid("the state is %q; use %q or %q", q.State, monitor.Connected, monitor.Disconnected)
 	case q.MinQueued < 0:
-		err = invalid("the least number of queued messages is %d; it must not be negative",
+		err = invalid("the minimum number of queued messages is %d; it must not be negative",
 			q.MinQueued)
 	case q.Sort != "" && sortValues[q.Sort] == nil:
 		err = invalid("the order is %.100q; use queued, dropped or rate", q.Sort)
@@ -37,7 +37,7 @@ func (in *Inspector) Clients(ctx context.Context, q ClientQuery, p Paging,
 		q.Address, err = normalNetwork(q.Address)
 	}
 	if err != nil {
-		return Page[view.Client]{}, err
+		return Page[monitor.Client]{}, err
 	}
 	clients := sessionQuery{ClientQuery: q, OnlyClients: true}
 	if q.Sort != "" {
@@ -53,7 +53,7 @@ func (in *Inspector) Clients(ctx context.Context, q ClientQuery, p Paging,
 	}
 	histories := in.historiesOf(ctx, page.Unanswered, ids...)
 	for i, id := range ids {
-		page.Items[i].Dropped += view.TotalDrops(histories[id].Drops)
+		page.Items[i].Dropped += monitor.TotalDrops(histories[id].Drops)
 	}
 	return page, nil
 }
@@ -61,14 +61,14 @@ func (in *Inspector) Clients(ctx context.Context, q ClientQuery, p Paging,
 // normalNetwork returns a network in the form in which the addresses of clients are compared.
 func normalNetwork(p netip.Prefix) (netip.Prefix, error) {
 	if p != (netip.Prefix{}) && !p.IsValid() {
-		return p, invalid("the address is no valid network; use one such as 192.0.2.0/24")
+		return p, invalid("the address is not a valid network; use one such as 192.0.2.0/24")
 	}
 	return ipnet.Normal(p), nil
 }
 
-func (in *Inspector) serveClients(q *sessionQuery, after string, p *part[view.Client]) {
+func (in *Inspector) serveClients(q *sessionQuery, after string, p *part[monitor.Client]) {
 	wanted, first := newSearch(q.Search), max(after, q.Prefix)
-	in.b.Sessions().Summaries(first, func(c *view.Client, ip netip.Addr, ok bool) bool {
+	in.b.Sessions().Summaries(first, func(c *monitor.Client, ip netip.Addr, ok bool) bool {
 		id := c.ClientID
 		if !strings.HasPrefix(id, q.Prefix) {
 			return false
@@ -81,7 +81,7 @@ func (in *Inspector) serveClients(q *sessionQuery, after string, p *part[view.Cl
 }
 
 // selects reports whether a client matches all of q but its Prefix. wanted is its Search.
-func (q *sessionQuery) selects(c *view.Client, ip netip.Addr, wanted search) bool {
+func (q *sessionQuery) selects(c *monitor.Client, ip netip.Addr, wanted search) bool {
 	return (q.User == "" || c.User == q.User) && (q.State == "" || c.State == q.State) &&
 		c.Queued+c.InFlight >= q.MinQueued && (!q.OnlyClients || !c.Program) &&
 		(!q.Address.IsValid() || ipnet.Contains(q.Address, ip)) &&
@@ -89,8 +89,9 @@ func (q *sessionQuery) selects(c *view.Client, ip netip.Addr, wanted search) boo
 }
 
 // mergeClients chooses between the two copies of a session that is moving.
-func mergeClients(into, other *view.Client) {
-	if other.State == view.Connected || into.State != view.Connected && other.Queued > into.Queued {
+func mergeClients(into, other *monitor.Client) {
+	if other.State == monitor.Connected ||
+		into.State != monitor.Connected && other.Queued > into.Queued {
 		*into = *other
 	}
 }
@@ -102,7 +103,7 @@ type clientRequest struct {
 
 // Client describes one session. With ended, that may be one that has ended.
 func (in *Inspector) Client(ctx context.Context, clientID string, payloads, ended bool,
-) (view.ClientDetail, error) {
+) (monitor.ClientDetail, error) {
 	d, err := askOwner(ctx, in, clientID, readTimeout, in.client, clientRequest{clientID, payloads})
 	if err != nil && !errors.Is(err, errs.ErrNoSession) {
 		return d, err
@@ -118,13 +119,14 @@ func (in *Inspector) Client(ctx context.Context, clientID string, payloads, ende
 	return d, err
 }
 
-func (in *Inspector) serveClient(ctx context.Context, r clientRequest) (view.ClientDetail, error) {
+func (in *Inspector) serveClient(ctx context.Context, r clientRequest,
+) (monitor.ClientDetail, error) {
 	s, err := in.b.OwnedSession(ctx, r.ClientID)
 	if err != nil {
-		return view.ClientDetail{}, err
+		return monitor.ClientDetail{}, err
 	}
 	d := s.Snapshot(r.Payloads).ClientDetail
-	p := newPart[view.ClientSubscription](MaxLimit)
+	p := newPart[monitor.ClientSubscription](MaxLimit)
 	addSubscriptions(&p, s, "", anySubscription)
 	d.Subscribed = p.Items
 	return d, nil
@@ -132,7 +134,7 @@ func (in *Inspector) serveClient(ctx context.Context, r clientRequest) (view.Cli
 
 // QueuedMessages returns a page of the messages of a session. Their keys are their numbers.
 func (in *Inspector) QueuedMessages(ctx context.Context, q QueueQuery, p Paging,
-) (page Page[view.QueuedMessage], _ error) {
+) (page Page[monitor.QueuedMessage], _ error) {
 	c, limit, err := parsePaging("queue", p)
 	if err != nil {
 		return page, err
@@ -149,26 +151,26 @@ func (in *Inspector) QueuedMessages(ctx context.Context, q QueueQuery, p Paging,
 }
 
 func (in *Inspector) serveQueue(ctx context.Context, r partRequest[QueueQuery],
-) (part[view.QueuedMessage], error) {
-	p := newPart[view.QueuedMessage](r.Limit)
+) (part[monitor.QueuedMessage], error) {
+	p := newPart[monitor.QueuedMessage](r.Limit)
 	after, err := strconv.ParseUint(cmp.Or(r.After, "0"), 10, 64)
 	if err != nil {
-		return p, invalid("the cursor is damaged; begin without one")
+		return p, invalid("the cursor is damaged; start without one")
 	}
 	s, err := in.b.OwnedSession(ctx, r.Query.ClientID)
 	if err != nil {
 		return p, err
 	}
 	payloads := r.Query.Payloads
-	err = s.MessagesAfter(ctx, after, payloads, func(seq uint64, m view.QueuedMessage) bool {
+	err = s.MessagesAfter(ctx, after, payloads, func(seq uint64, m monitor.QueuedMessage) bool {
 		return p.add(strconv.FormatUint(seq, 10), &m, messageSize(&m.MessageInfo)+len(m.Group))
 	})
 	return p, err
 }
 
 // messageSize returns the size of the texts and the payload in a description.
-func messageSize(m *view.MessageInfo) int {
-	size := len(m.TopicName) + len(m.Publisher) + len(m.Payload)
+func messageSize(m *monitor.MessageInfo) int {
+	size := len(m.TopicName) + len(m.Publisher) + len(m.User) + len(m.Payload)
 	if p := m.Properties; p != nil {
 		size += len(p.ContentType.Value) + len(p.ResponseTopic.Value) + len(p.CorrelationData)
 		for _, u := range p.UserProperties {

@@ -11,15 +11,12 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/engine"
-	"github.com/shoalmq/shoal/internal/broker/ownqueue"
-	"github.com/shoalmq/shoal/internal/broker/reserved"
-	"github.com/shoalmq/shoal/internal/broker/streamname"
-	"github.com/shoalmq/shoal/internal/broker/tenancy"
+	"github.com/shoalmq/shoal/internal/state/naming"
 )
 
-// A consumer is a bridge or a subscription with a Name. Its messages and its dead letters are in
-// the broker's own sessions, which outlive it. The node with such a session need not be one that
-// has the consumer, so each node reports both its sessions and the consumers that it has.
+// A consumer is a bridge or a durable subscription. Its messages and its dead letters are in the
+// system sessions, which outlive it. The node with such a session need not be one that has the
+// consumer, so each node reports both its sessions and the consumers that it has.
 
 const consumersName = "consumers"
 
@@ -44,17 +41,17 @@ type consumerSession struct {
 	Subscriptions, Messages, Bytes int
 }
 
-// consumerOf returns the name of the consumer to which one of the broker's own sessions belongs.
-// The session must not be that of a stream.
+// consumerOf returns the name of the consumer to which a system session belongs. The session must
+// not be that of a stream.
 func consumerOf(clientID string) string {
-	if name, ok := strings.CutPrefix(clientID, ownqueue.BridgePrefix); ok {
+	if name, ok := strings.CutPrefix(clientID, naming.BridgePrefix); ok {
 		name, _, _ = strings.Cut(name, "@") // a spread bridge has a session on each node
 		return name
 	}
-	if name, ok := strings.CutPrefix(clientID, ownqueue.DeadLettersPrefix); ok {
+	if name, ok := strings.CutPrefix(clientID, naming.DeadLettersPrefix); ok {
 		return name
 	}
-	return ownqueue.SubscriptionLetters + strings.TrimPrefix(clientID, engine.ReservedPrefix)
+	return naming.SubscriptionLetters + strings.TrimPrefix(clientID, engine.ReservedPrefix)
 }
 
 // SetConsumers must be called before the broker starts. declared returns the names of the consumers
@@ -74,7 +71,7 @@ func (in *Inspector) Consumers(ctx context.Context) ([]Consumer, error) {
 		c.Name = name
 		c.Unused = !inUse[name]
 		c.ClientIDs = append(c.ClientIDs, s.ClientID)
-		if strings.HasPrefix(s.ClientID, ownqueue.DeadLettersPrefix) {
+		if strings.HasPrefix(s.ClientID, naming.DeadLettersPrefix) {
 			c.DeadLetters += s.Messages
 		} else {
 			c.Queued += s.Messages
@@ -132,15 +129,15 @@ func (in *Inspector) serveConsumers(ctx context.Context, index uint64,
 	}
 	a.InUse = in.describers.consumers()
 	for _, id := range in.b.ReservedIDs().All() {
-		if !strings.HasPrefix(id, streamname.SessionPrefix) {
+		if !strings.HasPrefix(id, naming.StreamPrefix) {
 			a.InUse = append(a.InUse, consumerOf(id))
 		}
 	}
 	// The streams and the clients of tenants have the reserved prefix too, and may be very many.
 	for _, span := range []struct{ first, end string }{
-		{engine.ReservedPrefix, streamname.SessionPrefix},
-		{afterAll(streamname.SessionPrefix), tenancy.Root},
-		{afterAll(tenancy.Root), afterAll(engine.ReservedPrefix)},
+		{engine.ReservedPrefix, naming.StreamPrefix},
+		{afterAll(naming.StreamPrefix), naming.TenantRoot},
+		{afterAll(naming.TenantRoot), afterAll(engine.ReservedPrefix)},
 	} {
 		in.b.Sessions().From(span.first, func(s *engine.Session) bool {
 			if s.ClientID() >= span.end {
@@ -182,12 +179,12 @@ func (in *Inspector) DeleteConsumer(ctx context.Context, name string) error {
 	sessions = slices.DeleteFunc(sessions, func(s consumerSession) bool {
 		return consumerOf(s.ClientID) != name
 	})
-	if len(sessions) == 0 && inUse[name+reserved.LockSuffix] {
+	if len(sessions) == 0 && inUse[name+naming.LockSuffix] {
 		return invalid("%.200q is a service, and has no messages", name)
 	}
 	if len(sessions) == 0 {
 		return fmt.Errorf("%w: nothing is left of %.200q; give the name of a bridge, or %sNAME",
-			errs.ErrNoSession, name, ownqueue.SubscriptionLetters)
+			errs.ErrNoSession, name, naming.SubscriptionLetters)
 	}
 	for _, s := range sessions {
 		err := in.DeleteOwnSession(ctx, s.ClientID)

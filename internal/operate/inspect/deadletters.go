@@ -15,7 +15,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/deadletters"
 	"github.com/shoalmq/shoal/internal/broker/engine"
-	"github.com/shoalmq/shoal/internal/broker/view"
+	"github.com/shoalmq/shoal/internal/broker/monitor"
 )
 
 // DeadLetterQuery is the internal form of shoal.DeadLetterQuery.
@@ -35,7 +35,7 @@ type DeadLetter struct {
 	SetAsideAt time.Time
 	ArrivedAt  time.Time
 	MessageID  string
-	Message    view.MessageInfo
+	Message    monitor.MessageInfo
 }
 
 // DeadLetterCounts is the internal form of shoal.DeadLetterCounts.
@@ -125,7 +125,7 @@ func (in *Inspector) serveDeadLetters(ctx context.Context, r partRequest[DeadLet
 	p := newPart[DeadLetter](r.Limit)
 	after, err := strconv.ParseUint(cmp.Or(r.After, "0"), 10, 64)
 	if err != nil {
-		return p, invalid("the cursor is damaged; begin without one")
+		return p, invalid("the cursor is damaged; start without one")
 	}
 	queue, err := deadletters.Open(ctx, in.b, r.Query.Bridge)
 	if err != nil {
@@ -155,9 +155,10 @@ func (in *Inspector) describeLetter(l *deadletters.Letter, payloads bool) DeadLe
 	d := DeadLetter{
 		ID: l.ID, Reason: l.Reason, Rule: l.Rule, MessageID: hex.EncodeToString(id),
 		SetAsideAt: in.b.Clock().Show(l.At), ArrivedAt: time.Unix(0, l.Arrived),
-		Message: view.MessageInfo{
+		Message: monitor.MessageInfo{
 			TopicName: m.TopicName, QoS: m.QoS, Retain: m.Retain, Publisher: m.Publisher,
-			Size: len(m.Payload), Age: max(0, time.Duration(in.b.Clock().Wall()-l.Arrived)),
+			User: m.User, Size: len(m.Payload),
+			Age: max(0, time.Duration(in.b.Clock().Wall()-l.Arrived)),
 		},
 	}
 	if m.Expires != 0 {
@@ -182,7 +183,7 @@ func (in *Inspector) CountDeadLetters(ctx context.Context, q DeadLetterQuery,
 }
 
 // droppedLetters returns the drops of a session with dead letters that no operator has asked for.
-func droppedLetters(drops []view.DropCount) (n uint64) {
+func droppedLetters(drops []monitor.DropCount) (n uint64) {
 	for _, d := range drops {
 		reason := metrics.DropReason(d.Reason)
 		if reason != metrics.DropCleared && reason != metrics.DropSessionEnded {

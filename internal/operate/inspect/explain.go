@@ -4,16 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/netip"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/monitor"
 	"github.com/shoalmq/shoal/internal/broker/sharing"
-	"github.com/shoalmq/shoal/internal/broker/tenancy"
-	"github.com/shoalmq/shoal/internal/broker/view"
+	"github.com/shoalmq/shoal/internal/state/naming"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -103,7 +103,7 @@ func (in *Inspector) Explain(ctx context.Context, r ExplainRequest) (Explanation
 func (in *Inspector) explainNoSession(ctx context.Context, r *ExplainRequest) (x Explanation) {
 	h := in.historyOf(ctx, r.ClientID)
 	x.Drops = h.Drops
-	last := view.End{Client: view.Client{ClientID: r.ClientID}}
+	last := monitor.End{Client: monitor.Client{ClientID: r.ClientID}}
 	why := "It has never connected with this ClientID, or its session has ended."
 	if h.End != nil {
 		last = *h.End
@@ -165,12 +165,32 @@ func (in *Inspector) explainPublish(ctx context.Context, r ExplainRequest) ([]Fi
 	case errors.Is(err, errs.ErrNoSession):
 		f = publishFinding(ctx, &r, in.mayUnknownPublish(r.Topic), "it has no session")
 	case silent:
-		f = finding(maybe, causePublishDenied, "The rights of the publisher %q are unknown: %v.",
-			r.Publisher, err)
+		f = finding(maybe, causePublishDenied, "The permissions of the publisher %q are "+
+			"unknown: %v.", r.Publisher, err)
 	case err != nil:
 		return nil, err
 	}
+	if f.Verdict == maybe {
+		f = in.recordedRefusal(ctx, &r).Or(f)
+	}
 	return append(x.Findings, f), nil
+}
+
+// recordedRefusal is for a publisher whose permissions cannot be checked now. It returns a finding
+// if the publisher's last message that was not authorised had the same topic.
+func (in *Inspector) recordedRefusal(ctx context.Context, r *ExplainRequest,
+) (f packets.Optional[Finding]) {
+	publisher, _ := in.Client(ctx, r.Publisher, false, true) // after an error it has no drops
+	for _, d := range publisher.Drops {
+		isRefusal := d.Reason == string(metrics.DropNotAuthorized)
+		if isRefusal && d.LastTopic == monitor.Shorten(r.Topic) {
+			return packets.Some(finding(notDelivered, causePublishDenied, "A message of %q to %q "+
+				"was refused as not authorised %v ago. If its permissions have changed since, "+
+				"ask again while it is connected.",
+				r.Publisher, r.Topic, time.Since(d.LastAt).Round(time.Second)))
+		}
+	}
+	return f
 }
 
 func (in *Inspector) serveMayPublish(ctx context.Context, r ExplainRequest) (Finding, error) {
@@ -191,14 +211,14 @@ func (in *Inspector) serveMayPublish(ctx context.Context, r ExplainRequest) (Fin
 	return f, nil
 }
 
-// publishFinding words the rights of the publisher. unknown says why they could not be checked.
+// publishFinding words the publisher's permissions. unknown says why they could not be checked.
 func publishFinding(ctx context.Context, r *ExplainRequest, a accessAnswer, unknown string,
 ) Finding {
 	switch {
 	case !a.Asked:
-		return finding(maybe, causePublishDenied, "The rights of the publisher %q were not checked, "+
-			"because %s. To find out, trace it while it publishes, or look in the log for messages "+
-			"that were dropped as not_authorized.", r.Publisher, unknown)
+		return finding(maybe, causePublishDenied, "The permissions of the publisher %q were not "+
+			"checked, because %s. To find out, trace it while it publishes, or look in the log for "+
+			"messages that were dropped as not_authorized.", r.Publisher, unknown)
 	case a.Err != nil:
 		return finding(verdictOf(ctx, a.Err), causePublishDenied, "%q may not publish to %q: %v.",
 			r.Publisher, r.Topic, a.Err)
@@ -215,10 +235,8 @@ func verdictOf(ctx context.Context, err error) string {
 }
 
 // addBan adds a finding if a client that is not connected cannot connect.
-func (in *Inspector) addBan(x *Explanation, verdict string, c *view.Client) {
-	addr, _ := netip.ParseAddrPort(c.Address) // without an IP address, no ban of a network applies
-	ban := in.b.BanList().Find(c.ClientID, c.User, addr.Addr().Unmap(), time.Now())
-	if ban != nil {
+func (in *Inspector) addBan(x *Explanation, verdict string, c *monitor.Client) {
+	if ban := in.BanOf(c.ClientID, c.User, c.Address); ban != nil {
 		x.add(verdict, causeBanned, "%q cannot connect: %s.", c.ClientID, ban.Refusal().Reason)
 	}
 }
@@ -230,10 +248,10 @@ type explainer struct {
 	s        *engine.Session
 	login    login
 	r        *ExplainRequest
-	detail   view.ClientDetail
+	detail   monitor.ClientDetail
 	delivery *engine.Delivery
 	present  bool // the client is connected
-	// userRefused says why the user of an absent client cannot connect, or is "".
+	// userRefused says why the user of an offline client cannot connect, or is "".
 	userRefused string
 }
 
@@ -250,7 +268,7 @@ func (in *Inspector) serveExplain(ctx context.Context, r ExplainRequest) (Explan
 	x := explainer{in: in, s: s, r: &r, detail: now.ClientDetail, delivery: &now.Delivery}
 	addDrops(&x.detail, &h)
 	x.Client = &x.detail.Client
-	x.Drops = x.detail.Drops
+	x.Drops = monitor.AddDrops(x.detail.Drops, discardedBy(h.End))
 	x.present = x.detail.Connection != nil
 	x.login = login{now.Login, in.b.Access()}
 	x.userRefused = x.login.whyUserIsRefused(ctx)
@@ -275,7 +293,7 @@ func (in *Inspector) serveExplain(ctx context.Context, r ExplainRequest) (Explan
 }
 
 // addRefusedUser says so if the user cannot connect. That comes right after the session, because it
-// is the reason why the client is away.
+// is the reason why the client is offline.
 func (x *explainer) addRefusedUser() {
 	if x.userRefused == "" {
 		return
@@ -301,10 +319,12 @@ func (x *explainer) checkSession(beginning string) {
 }
 
 // checkMissingSubscription finds out why the client has no subscription for the topic.
-func (x *explainer) checkMissingSubscription(ctx context.Context, subs []view.ClientSubscription) {
+func (x *explainer) checkMissingSubscription(ctx context.Context,
+	subs []monitor.ClientSubscription,
+) {
 	id, topic := x.r.ClientID, x.r.Topic
 	refused := x.addRefusals(x.detail.Refused, topic)
-	exact := view.ClientSubscription{TopicFilter: topic, QoS: x.r.QoS.Value}
+	exact := monitor.ClientSubscription{TopicFilter: topic, QoS: x.r.QoS.Value}
 	a := x.login.mayReceive(ctx, &exact, topic)
 	if !refused && a.Asked && a.Err != nil && verdictOf(ctx, a.Err) == notDelivered {
 		x.add(notDelivered, causeSubscribeDenied, "%q may not subscribe to %q: %v.", id, topic, a.Err)
@@ -312,7 +332,7 @@ func (x *explainer) checkMissingSubscription(ctx context.Context, subs []view.Cl
 	text := fmt.Sprintf("%q has no subscriptions.", id)
 	x.Nearest = nearest(subs, topic)
 	if x.Nearest != "" {
-		prefix := tenancy.Prefix(tenantOf(id)) // the client does not count its levels
+		prefix := naming.TenantPrefix(tenantOf(id)) // the client does not count its levels
 		text = fmt.Sprintf("No subscription of %q matches %q. The nearest is %q: %s.", id, topic,
 			x.Nearest, difference(strings.TrimPrefix(matchOf(x.Nearest), prefix),
 				strings.TrimPrefix(topic, prefix)))
@@ -325,7 +345,9 @@ func (x *explainer) checkMissingSubscription(ctx context.Context, subs []view.Cl
 
 // addRefusals adds a finding for each refused filter that matches a topic, and reports whether
 // there is one.
-func (x *Explanation) addRefusals(refused []view.RefusedSubscription, topic string) (found bool) {
+func (x *Explanation) addRefusals(refused []monitor.RefusedSubscription,
+	topic string,
+) (found bool) {
 	for _, r := range slices.Backward(refused) {
 		filter := r.TopicFilter
 		if topics.ValidateFilter(filter) == nil && topics.Match(matchOf(filter), topic) {
@@ -339,11 +361,11 @@ func (x *Explanation) addRefusals(refused []view.RefusedSubscription, topic stri
 
 // nearRefusalText describes a refused filter that is nearer to a topic than all of subs, or returns
 // "". A filter with a typing error is often refused, because no rule allows it or it is invalid.
-func nearRefusalText(refused []view.RefusedSubscription, subs []view.ClientSubscription,
+func nearRefusalText(refused []monitor.RefusedSubscription, subs []monitor.ClientSubscription,
 	topic string,
 ) string {
 	for _, r := range refused {
-		subs = append(subs, view.ClientSubscription{TopicFilter: r.TopicFilter})
+		subs = append(subs, monitor.ClientSubscription{TopicFilter: r.TopicFilter})
 	}
 	closest := nearest(subs, topic)
 	for _, r := range refused {
@@ -354,15 +376,15 @@ func nearRefusalText(refused []view.RefusedSubscription, subs []view.ClientSubsc
 	return ""
 }
 
-func refusalText(r *view.RefusedSubscription) string {
+func refusalText(r *monitor.RefusedSubscription) string {
 	return fmt.Sprintf("The subscription to %q was refused %v ago: %s.", r.TopicFilter,
 		time.Since(r.At).Round(time.Second), r.Reason)
 }
 
 // checkSubscriptions returns the matching subscriptions through which the message can come.
-func (x *explainer) checkSubscriptions(ctx context.Context) (usable []view.ClientSubscription) {
+func (x *explainer) checkSubscriptions(ctx context.Context) (usable []monitor.ClientSubscription) {
 	var obstacles, chances []Finding
-	var shared []view.ClientSubscription
+	var shared []monitor.ClientSubscription
 	for _, sub := range x.Matching {
 		f := x.checkSubscription(ctx, &sub)
 		f.Text += x.topicsText(sub.TopicFilter)
@@ -388,7 +410,9 @@ func (x *explainer) checkSubscriptions(ctx context.Context) (usable []view.Clien
 	return usable
 }
 
-func (x *explainer) checkSubscription(ctx context.Context, sub *view.ClientSubscription) Finding {
+func (x *explainer) checkSubscription(ctx context.Context,
+	sub *monitor.ClientSubscription,
+) Finding {
 	id := x.r.ClientID
 	filter := sub.TopicFilter
 	a := x.mayReceive(ctx, sub)
@@ -405,9 +429,9 @@ func (x *explainer) checkSubscription(ctx context.Context, sub *view.ClientSubsc
 	case !a.Asked && x.userRefused != "": // a refusal would be about the user, and not the filter
 		return finding(delivered, "", "The subscription %q matches.", filter)
 	case !a.Asked && a.Err != nil && !a.Restricted:
-		return finding(delivered, "", "The subscription %q matches. The rights of %q are checked again "+
-			"when it connects: only the name of its user is known, and for that alone the Authorizer "+
-			"answers: %v.", filter, id, a.Err)
+		return finding(delivered, "", "The subscription %q matches. The permissions of %q are "+
+			"checked again when it connects: only the name of its user is known, and for that alone "+
+			"the Authorizer answers: %v.", filter, id, a.Err)
 	case a.Restricted && a.Asked:
 		return finding(notDelivered, causeSubscribeDenied, "The subscription %q matches, but the "+
 			"client may not read this topic: %v.", filter, a.Err)
@@ -425,9 +449,9 @@ func (x *explainer) checkSubscription(ctx context.Context, sub *view.ClientSubsc
 		f = x.checkStream(ctx, reader)
 	}
 	if f.Verdict == delivered && !a.Asked {
-		return finding(maybe, causeSubscribeDenied, "The subscription %q matches, but the rights of "+
-			"%q were not checked, because its user is unknown. They are checked when it connects.",
-			filter, id)
+		return finding(maybe, causeSubscribeDenied, "The subscription %q matches, but the "+
+			"permissions of %q were not checked, because its user is unknown. They are checked when "+
+			"it connects.", filter, id)
 	}
 	return f
 }

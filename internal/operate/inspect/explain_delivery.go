@@ -9,8 +9,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/limits"
-	"github.com/shoalmq/shoal/internal/broker/quota"
-	"github.com/shoalmq/shoal/internal/broker/view"
+	"github.com/shoalmq/shoal/internal/broker/monitor"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -24,7 +23,7 @@ type outlook struct {
 	Size      int         // of the PUBLISH
 	QueueFull bool
 	// UsualSize is the average size of the payloads in the queue, and FullForUsual says that there
-	// is no room for another such message.
+	// is no space for another such message.
 	UsualSize    int
 	FullForUsual bool
 	// MayHaveExpired says that a full queue takes the message until its part on disk has been
@@ -43,7 +42,7 @@ func (x *explainer) outlook(subscribed packets.QoS, ids []uint32) outlook {
 	name := strings.TrimPrefix(r.Topic, d.Conn.Mount)
 	p := packets.Publish{TopicName: name, QoS: o.QoS, PacketID: 1}
 	p.Properties.SubscriptionIdentifiers = ids
-	o.Size = view.PublishSize(&p, d.Conn.Version, r.PayloadSize)
+	o.Size = limits.PublishSize(&p, d.Conn.Version, r.PayloadSize)
 	if d.IsProtected {
 		return o
 	}
@@ -57,7 +56,7 @@ func (x *explainer) outlook(subscribed packets.QoS, ids []uint32) outlook {
 		o.FullForUsual = bytes+bytes/n > x.detail.QueueBytesLimit
 	}
 	if d.Charge != nil {
-		denier, _ := d.Charge.Denier(quota.Size(own), d.Listed, cost, false)
+		denier, _ := d.Charge.Denier(limits.Size(own), d.Listed, cost, false)
 		o.BrokerFull = denier != nil
 	}
 	return o
@@ -65,12 +64,12 @@ func (x *explainer) outlook(subscribed packets.QoS, ids []uint32) outlook {
 
 // checkCopies reports on the copy of the message that fares best. A client gets one copy for each
 // subscription that is shared or reads a stream, and one for all others, each with its own QoS.
-func (x *explainer) checkCopies(subs []view.ClientSubscription) {
-	copies := [][]view.ClientSubscription{nil} // the first is for the others
+func (x *explainer) checkCopies(subs []monitor.ClientSubscription) {
+	copies := [][]monitor.ClientSubscription{nil} // the first is for the others
 	for _, sub := range subs {
 		_, isReader := x.readerOf(sub.TopicFilter)
 		if isReader || strings.HasPrefix(sub.TopicFilter, sharePrefix) {
-			copies = append(copies, []view.ClientSubscription{sub})
+			copies = append(copies, []monitor.ClientSubscription{sub})
 		} else {
 			copies[0] = append(copies[0], sub)
 		}
@@ -97,13 +96,13 @@ func (x *explainer) checkCopies(subs []view.ClientSubscription) {
 	x.QoS = best.QoS
 	x.Findings = append(x.Findings, best.Findings...)
 	if overflows && best.QoS == 0 && verdicts[bestRank] == delivered {
-		x.add(maybe, causeQueueFull, "The queue of %q has no room for the copy of another subscription. "+
+		x.add(maybe, causeQueueFull, "The queue of %q has no space for the copy of another subscription. "+
 			"That loss may end the connection before the copy of QoS 0 is sent.", x.r.ClientID)
 	}
 }
 
 // checkDelivery checks what the session does with a message that it is offered.
-func (x *explainer) checkDelivery(subs []view.ClientSubscription) {
+func (x *explainer) checkDelivery(subs []monitor.ClientSubscription) {
 	var subscribed packets.QoS
 	var ids []uint32
 	for i := range subs {
@@ -125,7 +124,7 @@ func (x *explainer) checkDelivery(subs []view.ClientSubscription) {
 		x.checkQueue(&o)
 	} else if !x.present {
 		x.in.addBan(&x.Explanation, notDelivered, x.Client)
-		x.add(notDelivered, causeOffline, "%q is not connected, and messages of QoS 0 are not "+
+		x.add(notDelivered, causeOffline, "%q is not connected, and QoS 0 messages are not "+
 			"queued. Both the PUBLISH and the subscription need QoS 1 or 2.", x.r.ClientID)
 	} else if o.OutboxFull {
 		verdict := maybe // Limits.BurstBytes may leave room
@@ -137,12 +136,12 @@ func (x *explainer) checkDelivery(subs []view.ClientSubscription) {
 			x.detail.Connection.OutboxBytes)
 	}
 	if o.Intercepted {
-		x.add(maybe, causeIntercepted, "A DeliverInterceptor of the program was not asked, and may "+
+		x.add(maybe, causeIntercepted, "A DeliverInterceptor of the application was not asked, and may "+
 			"refuse the message. A trace shows what it does.")
 	}
 }
 
-// checkQueue checks a message of QoS 1 or 2.
+// checkQueue checks a QoS 1 or 2 message.
 func (x *explainer) checkQueue(o *outlook) {
 	c := x.Client
 	switch {
@@ -151,12 +150,12 @@ func (x *explainer) checkQueue(o *outlook) {
 			"are refused.")
 	case o.BacklogFull:
 		x.add(notDelivered, causeOverLimit, "A disk is nearly full, or the backlog is at its limit "+
-			"(WithBacklogLimit; limits.backlog-bytes), so messages for clients that are away or "+
+			"(WithBacklogLimit; limits.backlog-bytes), so messages for clients that are offline or "+
 			"behind are refused.")
 	case o.Refuses:
 		x.add(notDelivered, causeQueueFull, "The queue of %q is full, so the message would be refused "+
 			"(WithRefuseWhenFull and WithDropWhenFull; limits.refuse-when-full and drop-when-full), "+
-			"unless it is for a shared group in which another member has room.", c.ClientID)
+			"unless it is for a shared group in which another member has capacity.", c.ClientID)
 	case o.BrokerFull:
 		x.add(notDelivered, causeOverLimit, "The queues of all sessions together, or of the tenant, "+
 			"are full (TotalLimits.QueuedBytes; limits.total; or the limit "+
@@ -196,7 +195,7 @@ func (x *explainer) checkQueue(o *outlook) {
 const recentDrop = time.Minute
 
 func (x *explainer) hasJustDropped(reason metrics.DropReason) bool {
-	return slices.ContainsFunc(x.Drops, func(d view.DropCount) bool {
+	return slices.ContainsFunc(x.Drops, func(d monitor.DropCount) bool {
 		return d.Reason == string(reason) && time.Since(d.LastAt) < recentDrop
 	})
 }

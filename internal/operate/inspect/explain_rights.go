@@ -9,13 +9,11 @@ import (
 
 	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/broker/engine"
-	"github.com/shoalmq/shoal/internal/broker/recheck"
-	"github.com/shoalmq/shoal/internal/broker/reserved"
-	"github.com/shoalmq/shoal/internal/broker/rights"
-	"github.com/shoalmq/shoal/internal/broker/view"
+	"github.com/shoalmq/shoal/internal/broker/monitor"
+	"github.com/shoalmq/shoal/internal/state/naming"
 )
 
-// This file asks the questions about rights that a PUBLISH or a SUBSCRIBE would ask.
+// This file asks the questions about permissions that a PUBLISH or a SUBSCRIBE would ask.
 
 // accessAnswer is the answer to a question for the Authorizer.
 type accessAnswer struct {
@@ -42,7 +40,7 @@ func (l *login) mayPublish(ctx context.Context, r *ExplainRequest) accessAnswer 
 	switch {
 	case !strings.HasPrefix(r.Topic, l.Mount):
 		closed = access.ErrOutsideMount
-	case reserved.IsServerTopic(r.Topic), reserved.IsForeign(r.Topic, l.ClientID):
+	case naming.IsServerTopic(r.Topic), l.control.IsForeign(r.Topic, l.ClientID, l.Principal):
 		closed = access.ErrTopicOfServer
 	}
 	return l.ask(ctx, closed, &access.Request{
@@ -53,18 +51,19 @@ func (l *login) mayPublish(ctx context.Context, r *ExplainRequest) accessAnswer 
 
 // mayUnknownPublish answers for a client without a session, whose principal is not known.
 func (in *Inspector) mayUnknownPublish(topic string) accessAnswer {
-	if reserved.IsServerTopic(topic) {
+	if naming.IsServerTopic(topic) {
 		return accessAnswer{Asked: true, Err: access.ErrTopicOfServer}
 	}
 	return accessAnswer{Asked: !in.b.Access().HasAuthorizer()}
 }
 
 // mayReceive asks whether the client may have a subscription, and get a topic through it.
-func (l *login) mayReceive(ctx context.Context, sub *view.ClientSubscription, topic string,
+func (l *login) mayReceive(ctx context.Context, sub *monitor.ClientSubscription, topic string,
 ) accessAnswer {
-	var r rights.Restriction
+	var r access.Restriction
 	request := l.control.SubscribeRequest(l.ClientID, nil, sub.TopicFilter, sub.QoS, &r)
-	a := l.ask(ctx, l.control.CheckFilter(l.ClientID, l.Mount, sub.TopicFilter), &request)
+	closed := l.control.CheckFilter(l.ClientID, l.Mount, sub.TopicFilter, l.Principal)
+	a := l.ask(ctx, closed, &request)
 	a.Restricted = a.Err == nil && !r.Allows(topic)
 	if a.Restricted {
 		// If the Authorizer cannot restrict the subscription, it refuses it, and may name the rule.
@@ -84,7 +83,7 @@ func (l *login) ask(ctx context.Context, closed error, r *access.Request) access
 		return l.control.Ask(ctx, r)
 	}
 	switch {
-	case engine.IsOwnSession(l.ClientID):
+	case naming.IsReserved(l.ClientID):
 		return accessAnswer{Asked: true}
 	case closed != nil:
 		return accessAnswer{Asked: true, Err: access.NameMountPoint(closed, l.Mount)}
@@ -92,7 +91,7 @@ func (l *login) ask(ctx context.Context, closed error, r *access.Request) access
 		return accessAnswer{Asked: !l.control.HasAuthorizer()}
 	}
 	if l.Principal != nil {
-		// A login that has ended is denied everything. The rights of its user count instead.
+		// A login that has ended is denied everything. The permissions of its user count instead.
 		err := askFor(l.Principal)
 		if err == nil || !l.IsAbsent || !access.IsRefused(ctx, l.control.Review(ctx, l.Principal)) {
 			return accessAnswer{Asked: true, Err: err}
@@ -107,15 +106,15 @@ func (l *login) ask(ctx context.Context, closed error, r *access.Request) access
 	return accessAnswer{Asked: err == nil, Err: err}
 }
 
-// whyUserIsRefused says why the user of an absent client cannot connect. It returns "" if the user
+// whyUserIsRefused says why the user of an offline client cannot connect. It returns "" if the user
 // can, or if the Authenticator cannot tell without a login.
 func (l *login) whyUserIsRefused(ctx context.Context) string {
-	if !l.IsAbsent || l.Named == nil || engine.IsOwnSession(l.ClientID) {
+	if !l.IsAbsent || l.Named == nil || naming.IsReserved(l.ClientID) {
 		return ""
 	}
-	_, err := l.control.FindPrincipal(recheck.ForLogin(ctx), l.ClientID, l.Named)
+	_, err := l.control.FindPrincipal(access.ForLogin(ctx), l.ClientID, l.Named)
 	switch {
-	case errors.Is(err, recheck.ErrDisabled):
+	case errors.Is(err, access.ErrDisabled):
 		return fmt.Sprintf("its user %q is disabled", l.Named.Name)
 	case !access.IsRefused(ctx, err):
 		return ""

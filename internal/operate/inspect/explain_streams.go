@@ -5,15 +5,14 @@ import (
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/broker/engine"
-	"github.com/shoalmq/shoal/internal/broker/streamname"
-	"github.com/shoalmq/shoal/internal/broker/tenancy"
-	"github.com/shoalmq/shoal/internal/broker/view"
+	"github.com/shoalmq/shoal/internal/broker/monitor"
+	"github.com/shoalmq/shoal/internal/state/naming"
 	"github.com/shoalmq/shoal/topics"
 )
 
 // readerOf takes the filter of a subscription apart. It returns false unless that reads a stream.
-func (x *explainer) readerOf(filter string) (streamname.Filter, bool) {
-	f, ok := streamname.Parse(filter)
+func (x *explainer) readerOf(filter string) (naming.StreamFilter, bool) {
+	f, ok := naming.ParseStreamFilter(filter)
 	return f, ok && x.s.Cursor(filter) != nil
 }
 
@@ -26,19 +25,19 @@ func (x *explainer) matches(filter string) bool {
 	return topics.Match(matchOf(filter), x.r.Topic)
 }
 
-// mayReceive asks for the rights that a subscription needs for the message. The reader of a stream
-// needs those to the topic and to its history.
-func (x *explainer) mayReceive(ctx context.Context, sub *view.ClientSubscription,
+// mayReceive asks for the permissions that a subscription needs for the message. The reader of a
+// stream needs those for the topic and for its history.
+func (x *explainer) mayReceive(ctx context.Context, sub *monitor.ClientSubscription,
 ) accessAnswer {
 	f, isReader := x.readerOf(sub.TopicFilter)
 	if !isReader {
 		return x.login.mayReceive(ctx, sub, x.r.Topic)
 	}
-	_, own := tenancy.Split(x.r.Topic)
+	_, own := naming.SplitTenant(x.r.Topic)
 	if a := x.login.mayReceive(ctx, sub, f.Right(own)); a.Err != nil || !a.Asked {
 		return a
 	}
-	exact := view.ClientSubscription{TopicFilter: x.r.Topic, QoS: sub.QoS}
+	exact := monitor.ClientSubscription{TopicFilter: x.r.Topic, QoS: sub.QoS}
 	a := x.login.mayReceive(ctx, &exact, x.r.Topic)
 	a.Restricted = a.Err != nil && verdictOf(ctx, a.Err) == notDelivered
 	return a
@@ -46,9 +45,9 @@ func (x *explainer) mayReceive(ctx context.Context, sub *view.ClientSubscription
 
 // checkStream checks whether the stream that a subscription reads would keep the message. It asks
 // the history of no tenant, which has the same filters, because a tenant may have none yet.
-func (x *explainer) checkStream(ctx context.Context, f streamname.Filter) Finding {
-	_, own := tenancy.Split(x.r.Topic)
-	q := SubscriptionQuery{ClientID: streamname.SessionID(f.Stream, ""), Topic: own}
+func (x *explainer) checkStream(ctx context.Context, f naming.StreamFilter) Finding {
+	_, own := naming.SplitTenant(x.r.Topic)
+	q := SubscriptionQuery{ClientID: naming.StreamID(f.Stream, ""), Topic: own}
 	page, err := x.in.Subscriptions(ctx, q, Paging{Limit: 1})
 	switch {
 	case len(page.Items) > 0:
@@ -71,7 +70,7 @@ func (x *explainer) checkReading() {
 }
 
 // readByHandler returns false unless a session is that of the handler of a stream.
-func (in *Inspector) readByHandler(clientID string) (f streamname.Filter, ok bool) {
+func (in *Inspector) readByHandler(clientID string) (f naming.StreamFilter, ok bool) {
 	if strings.HasPrefix(clientID, engine.ReservedPrefix) && in.describers.wiring != nil {
 		f, ok = in.describers.wiring().Readers[clientID]
 	}
@@ -79,8 +78,8 @@ func (in *Inspector) readByHandler(clientID string) (f streamname.Filter, ok boo
 }
 
 // checkHandler explains the handler of a stream, whose subscriptions only hold its positions.
-func (x *explainer) checkHandler(ctx context.Context, f streamname.Filter) {
-	tenant, own := tenancy.Split(x.r.Topic)
+func (x *explainer) checkHandler(ctx context.Context, f naming.StreamFilter) {
+	tenant, own := naming.SplitTenant(x.r.Topic)
 	isOfTenant := f.Tenant == tenant || f.Tenant == "+" && tenant != ""
 	if !isOfTenant || !topics.Match(f.Topics, own) {
 		x.add(notDelivered, causeNoMatchingFilter, "The handler reads %q from the stream %s, which "+

@@ -7,11 +7,11 @@ import (
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/broker/engine"
-	"github.com/shoalmq/shoal/internal/broker/tenancy"
+	"github.com/shoalmq/shoal/internal/state/naming"
 )
 
 func tenantOf(name string) string {
-	tenant, _ := tenancy.Split(name)
+	tenant, _ := naming.SplitTenant(name)
 	return tenant
 }
 
@@ -25,8 +25,8 @@ func tenantText(tenant string) string {
 // checkTenants says so if the topic is outside the client's tenant. That replaces the findings
 // about subscriptions, since none could help.
 func (x *Explanation) checkTenants(r *ExplainRequest) {
-	ofClient, id := tenancy.Split(r.ClientID)
-	ofTopic, topic := tenancy.Split(r.Topic)
+	ofClient, id := naming.SplitTenant(r.ClientID)
+	ofTopic, topic := naming.SplitTenant(r.Topic)
 	isProgram := ofClient == "" && strings.HasPrefix(id, engine.ReservedPrefix)
 	if ofClient == ofTopic || isProgram || len(x.Matching) > 0 {
 		return
@@ -40,7 +40,7 @@ func (x *Explanation) checkTenants(r *ExplainRequest) {
 }
 
 // checkTenantStates says so if the tenant of the client or the publisher is suspended or deleted.
-// These findings come first, because they are the reason why a client is away or has no session.
+// These findings come first, because they are the reason why a client is offline or has no session.
 func (in *Inspector) checkTenantStates(x *Explanation, r *ExplainRequest) {
 	var found []Finding
 	if why := in.b.Tenants().WhyRefused(tenantOf(r.Publisher)); why != "" {
@@ -66,12 +66,12 @@ func isLostThroughAbsence(f Finding) bool {
 func (x *Explanation) useOwnNames(r *ExplainRequest) {
 	var pairs []string
 	for _, id := range []string{r.ClientID, r.Publisher} {
-		if tenant, own := tenancy.Split(id); tenant != "" {
+		if tenant, own := naming.SplitTenant(id); tenant != "" {
 			pairs = append(pairs, strconv.Quote(id), fmt.Sprintf("%q of %s", own, tenantText(tenant)))
 		}
 	}
 	if tenant := tenantOf(r.ClientID); tenant != "" {
-		pairs = append(pairs, tenancy.Prefix(tenant), "")
+		pairs = append(pairs, naming.TenantPrefix(tenant), "")
 	}
 	names := strings.NewReplacer(pairs...)
 	x.Summary = names.Replace(x.Summary)

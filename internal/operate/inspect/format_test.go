@@ -13,10 +13,9 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
-	"github.com/shoalmq/shoal/internal/broker/recheck"
-	"github.com/shoalmq/shoal/internal/broker/view"
+	"github.com/shoalmq/shoal/internal/broker/access"
+	"github.com/shoalmq/shoal/internal/broker/monitor"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
-	"github.com/shoalmq/shoal/internal/operate/rebalance"
 	"github.com/shoalmq/shoal/internal/testkit/formattest"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -45,23 +44,23 @@ func TestFormat(t *testing.T) {
 			{"answer", answer[placement]{placement{"node", 1}, encodeError(&errs.Error{
 				ReasonCode: packets.QuotaExceeded, Reason: "reason", Err: errs.ErrNoSession,
 			})}},
-			{"cursor", cursor{"list", "key", []Unanswered{{"node", "reason"}}}},
+			{"cursor", cursor{"list", "key", []Unanswered{{Node: "node", Reason: "reason"}}}},
 			{"request for a part", partRequest[none]{}},
 			{"part", part[none]{}},
 			{"request for a client", clientRequest{}},
 			{"request to disconnect", disconnectRequest{}},
 			{"request to subscribe", subscriptionRequest{}},
 			{"request to send", sendRequest{}},
-			{"request to revoke", recheck.User{}},
+			{"request to revoke", access.User{}},
 			{"query for clients", sessionQuery{OnlyClients: true}},
 			{"consumers", consumersAnswer{[]consumerSession{{}}, []string{"name"}}},
 			{"poll", pollRequest{}},
 			{"answer to a poll", pollAnswer{}},
 			{"request for ranked clients", rankRequest{}},
 			{"request for the load", loadRequest{}},
-			{"load", rebalance.Load{}},
+			{"load", nodeLoad{}},
 			{"request for candidates", candidatesRequest{}},
-			{"request to redirect", redirectRequest{Clients: []rebalance.Redirection{{}}}},
+			{"request to redirect", redirectRequest{Clients: []redirection{{}}}},
 			{"inventory", inventory.Node{
 				Listeners: []inventory.Listener{{Certificates: []inventory.Certificate{{}}}}, Bridges: []inventory.Bridge{{}},
 				Topics: []metrics.TopicCount{{}},
@@ -69,8 +68,8 @@ func TestFormat(t *testing.T) {
 			{"setting", inventory.Setting{}},
 			{"what nodes have in common", common{[]string{"extension"}, map[string]string{"setting": digest("value")}}},
 			{"sample", inventory.Sample{Nodes: []inventory.Counters{{Dropped: map[string]uint64{"reason": 1}}}}},
-			{"history", view.History{Beginning: &view.Beginning{}, End: &view.End{}}},
-			{"end with a refused subscription", view.End{Refused: []view.RefusedSubscription{{}}}},
+			{"history", monitor.History{Beginning: &monitor.Beginning{}, End: &monitor.End{}}},
+			{"end with a refused subscription", monitor.End{Refused: []monitor.RefusedSubscription{{}}}},
 		} {
 			data, err := json.Marshal(sample.value)
 			require.NoError(t, err)

@@ -71,7 +71,7 @@ func (in *Inspector) Inventories(ctx context.Context,
 	}
 	for _, r := range askAll(ctx, in.members(), in.inventory, none{}) {
 		if r.err != nil {
-			silent = append(silent, inventory.Unanswered(unanswered(r.node, r.err)))
+			silent = append(silent, unanswered(r.node, r.err))
 		} else {
 			nodes = append(nodes, r.answer)
 		}

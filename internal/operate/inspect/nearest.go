@@ -5,9 +5,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/shoalmq/shoal/internal/base/spelling"
-	"github.com/shoalmq/shoal/internal/broker/streamname"
-	"github.com/shoalmq/shoal/internal/broker/view"
+	"github.com/shoalmq/shoal/internal/base/setting"
+	"github.com/shoalmq/shoal/internal/broker/monitor"
+	"github.com/shoalmq/shoal/internal/state/naming"
 	"github.com/shoalmq/shoal/topics"
 )
 
@@ -16,7 +16,7 @@ func matchOf(filter string) string {
 	if share, shared, _ := topics.ParseShare(filter); shared {
 		return share.Filter
 	}
-	if f, ok := streamname.Parse(filter); ok {
+	if f, ok := naming.ParseStreamFilter(filter); ok {
 		return f.FullTopics()
 	}
 	return filter
@@ -24,13 +24,13 @@ func matchOf(filter string) string {
 
 // nearest returns the filter that needs the fewest changes to match a topic, or "" if there are no
 // subscriptions.
-func nearest(subs []view.ClientSubscription, topic string) (best string) {
+func nearest(subs []monitor.ClientSubscription, topic string) (best string) {
 	least := -1
 	for i := range subs {
 		filter := matchOf(subs[i].TopicFilter)
 		// If a level is missing or too many, the wildcards stand for the wrong levels.
-		d := min(spelling.Distance(instantiate(filter, topic), topic),
-			spelling.Distance(filter, topic))
+		d := min(setting.EditDistance(instantiate(filter, topic), topic),
+			setting.EditDistance(filter, topic))
 		if least < 0 || d < least {
 			best = subs[i].TopicFilter
 			least = d
@@ -58,11 +58,11 @@ func difference(filter, topic string) string {
 	levels, other := strings.Split(filter, "/"), strings.Split(topic, "/")
 	switch {
 	case topic[0] == '$' && (filter[0] == '#' || filter[0] == '+'):
-		return `a wildcard in the first level does not match a topic that begins with "$"`
+		return `a wildcard in the first level does not match a topic that starts with "$"`
 	case topics.Match(strings.ToLower(filter), strings.ToLower(topic)):
 		return "they differ in upper and lower case"
 	case (levels[0] == "") != (other[0] == "") && levels[0] != "+":
-		return "only one of them begins with a slash, which makes an empty first level"
+		return "only one of them starts with a slash, which makes an empty first level"
 	}
 	for i, level := range levels[:min(len(levels), len(other))] {
 		if level != "+" && level != other[i] {

@@ -53,7 +53,7 @@ func parsePaging(list string, p Paging) (c cursor, limit int, _ error) {
 	}
 	data, err := base64.RawURLEncoding.DecodeString(p.Cursor)
 	if err != nil || len(data) > maxPageBytes || json.Unmarshal(data, &c) != nil || c.List != list {
-		return c, 0, invalid("the cursor does not come from a page of %s; begin without one", list)
+		return c, 0, invalid("the cursor does not come from a page of %s; start without one", list)
 	}
 	return c, limit, nil
 }
@@ -84,12 +84,12 @@ type part[T any] struct {
 	limit, examined int
 }
 
-// newPart returns an empty part with room for up to limit items.
+// newPart returns an empty part with space for up to limit items.
 func newPart[T any](limit int) part[T] {
 	return part[T]{limit: min(max(limit, 1), MaxLimit)}
 }
 
-// add adds an item whose texts have size bytes. It returns false if there was no room.
+// add adds an item whose texts have size bytes. It returns false if there was no space.
 func (p *part[T]) add(key string, item *T, size int) bool {
 	p.More = len(p.Items) >= p.limit || p.Bytes >= maxPageBytes
 	if p.More {

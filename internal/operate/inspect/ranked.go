@@ -14,7 +14,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/engine"
-	"github.com/shoalmq/shoal/internal/broker/view"
+	"github.com/shoalmq/shoal/internal/broker/monitor"
 )
 
 // No index has the clients in the order of their queues, drops or rates, because it would change
@@ -24,10 +24,10 @@ import (
 // ClientID.
 
 // sortValues has the values by which clients can be sorted.
-var sortValues = map[string]func(*view.Client) uint64{
-	"queued":  func(c *view.Client) uint64 { return uint64(c.Queued + c.InFlight) },
-	"dropped": func(c *view.Client) uint64 { return c.Dropped },
-	"rate":    func(c *view.Client) uint64 { return uint64(c.MessageRate * 1000) },
+var sortValues = map[string]func(*monitor.Client) uint64{
+	"queued":  func(c *monitor.Client) uint64 { return uint64(c.Queued + c.InFlight) },
+	"dropped": func(c *monitor.Client) uint64 { return c.Dropped },
+	"rate":    func(c *monitor.Client) uint64 { return uint64(c.MessageRate * 1000) },
 }
 
 type rankRequest struct {
@@ -37,7 +37,7 @@ type rankRequest struct {
 }
 
 func (in *Inspector) rankedClients(ctx context.Context, q sessionQuery, p Paging,
-) (page Page[view.Client], _ error) {
+) (page Page[monitor.Client], _ error) {
 	c, limit, err := parsePaging("clients by "+q.Sort, p)
 	err = cmp.Or(in.beginLocal(ctx), err)
 	if err == nil && q.Node != "" {
@@ -68,7 +68,7 @@ func (in *Inspector) rankedClients(ctx context.Context, q sessionQuery, p Paging
 	}
 	limited, cancel := context.WithTimeout(ctx, scanTimeout)
 	defer cancel()
-	var parts []part[view.Client]
+	var parts []part[monitor.Client]
 	for _, a := range askEach(limited, nodes, in.ranked, r) {
 		if a.err != nil || len(a.answer.Keys) != len(a.answer.Items) {
 			page.Unanswered = append(page.Unanswered,
@@ -103,14 +103,14 @@ func (r rank) compare(o rank) int {
 	return cmp.Or(cmp.Compare(r.inverted, o.inverted), strings.Compare(r.clientID, o.clientID))
 }
 
-func (in *Inspector) serveRanked(ctx context.Context, r rankRequest) (part[view.Client], error) {
-	p := newPart[view.Client](r.Limit)
+func (in *Inspector) serveRanked(ctx context.Context, r rankRequest) (part[monitor.Client], error) {
+	p := newPart[monitor.Client](r.Limit)
 	q := &r.Query
 	value := sortValues[r.Query.Sort]
 	var after rank
 	if r.After != "" {
 		if _, err := fmt.Sscanf(r.After, "%16x", &after.inverted); err != nil || len(r.After) < rankDigits {
-			return p, invalid("the cursor is damaged; begin without one")
+			return p, invalid("the cursor is damaged; start without one")
 		}
 		after.clientID = r.After[rankDigits:]
 	}
@@ -134,7 +134,7 @@ func (in *Inspector) serveRanked(ctx context.Context, r rankRequest) (part[view.
 	default:
 		clients.rates = in.rates.measure(ctx, in.b.Sessions())
 	}
-	add := func(at rank, c *view.Client) bool {
+	add := func(at rank, c *monitor.Client) bool {
 		return p.add(at.key(), c, len(c.ClientID)+len(c.User))
 	}
 	order := orderOf{*q, r.Index}
@@ -158,21 +158,21 @@ type ranking struct {
 	sessions    *engine.Sessions
 	query       *sessionQuery
 	wanted      search
-	value       func(*view.Client) uint64
+	value       func(*monitor.Client) uint64
 	formerDrops map[string]uint64
 	rates       map[string]float64
 }
 
 // selects completes the summary of a client, and reports whether the query selects that client.
-func (r *ranking) selects(c *view.Client, ip netip.Addr) bool {
+func (r *ranking) selects(c *monitor.Client, ip netip.Addr) bool {
 	c.Dropped += r.formerDrops[c.ClientID]
 	c.MessageRate = r.rates[c.ClientID]
 	return r.query.selects(c, ip, r.wanted)
 }
 
 // all calls fn for each client that the query selects, in the order of their ClientIDs.
-func (r *ranking) all(fn func(rank, *view.Client)) {
-	r.sessions.Summaries(r.query.Prefix, func(c *view.Client, ip netip.Addr, ok bool) bool {
+func (r *ranking) all(fn func(rank, *monitor.Client)) {
+	r.sessions.Summaries(r.query.Prefix, func(c *monitor.Client, ip netip.Addr, ok bool) bool {
 		if !strings.HasPrefix(c.ClientID, r.query.Prefix) {
 			return false
 		}
@@ -184,7 +184,7 @@ func (r *ranking) all(fn func(rank, *view.Client)) {
 }
 
 // first calls add for the first n clients, until add returns false.
-func (r *ranking) first(n int, add func(rank, *view.Client) bool) {
+func (r *ranking) first(n int, add func(rank, *monitor.Client) bool) {
 	best := topClients{size: n}
 	r.all(best.add)
 	best.trim()
@@ -197,21 +197,22 @@ func (r *ranking) first(n int, add func(rank, *view.Client) bool) {
 
 // ranks returns the ranks of all clients.
 func (r *ranking) ranks() (list []rank) {
-	r.all(func(at rank, _ *view.Client) { list = append(list, at) })
+	r.all(func(at rank, _ *monitor.Client) { list = append(list, at) })
 	return list
 }
 
 // each calls add with the present state of the clients at some ranks, until add returns false. It
 // leaves out the clients that have gone, or that the query no longer selects.
-func (r *ranking) each(ranks []rank, add func(rank, *view.Client) bool) {
+func (r *ranking) each(ranks []rank, add func(rank, *monitor.Client) bool) {
 	more := true
 	for i := 0; more && i < len(ranks); i++ {
-		r.sessions.Summaries(ranks[i].clientID, func(c *view.Client, ip netip.Addr, ok bool) bool {
-			if ok && c.ClientID == ranks[i].clientID && r.selects(c, ip) {
-				more = add(ranks[i], c)
-			}
-			return false
-		})
+		r.sessions.Summaries(ranks[i].clientID,
+			func(c *monitor.Client, ip netip.Addr, ok bool) bool {
+				if ok && c.ClientID == ranks[i].clientID && r.selects(c, ip) {
+					more = add(ranks[i], c)
+				}
+				return false
+			})
 	}
 }
 
@@ -224,10 +225,10 @@ type topClients struct {
 
 type rankedClient struct {
 	rank
-	client view.Client
+	client monitor.Client
 }
 
-func (t *topClients) add(at rank, c *view.Client) {
+func (t *topClients) add(at rank, c *monitor.Client) {
 	if t.last != nil && at.compare(*t.last) > 0 {
 		return
 	}
@@ -293,16 +294,16 @@ func (m *rateMeter) measure(ctx context.Context, sessions *engine.Sessions) map[
 
 func read(sessions *engine.Sessions, before *reading) *reading {
 	r := &reading{time.Now(), make(map[string]uint64), make(map[string]float64)}
-	sessions.Summaries("", func(c *view.Client, _ netip.Addr, _ bool) bool {
+	sessions.Summaries("", func(c *monitor.Client, _ netip.Addr, _ bool) bool {
 		n := c.MessagesReceived + c.MessagesSent
-		if n == 0 || c.State != view.Connected {
+		if n == 0 || c.State != monitor.Connected {
 			return true
 		}
 		r.messages[c.ClientID] = n
 		if before == nil {
 			return true
 		}
-		// The counters begin again with each connection.
+		// The counters start again with each connection.
 		if was := before.messages[c.ClientID]; was <= n && !c.ConnectedAt.After(before.at) {
 			n -= was
 		}

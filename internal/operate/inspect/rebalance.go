@@ -9,12 +9,11 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/broker/engine"
-	"github.com/shoalmq/shoal/internal/operate/rebalance"
 )
 
-// Rebalance plans a rebalance, and begins it unless dryRun is set.
+// Rebalance plans a rebalance, and starts it unless dryRun is set.
 func (in *Inspector) Rebalance(ctx context.Context, rate int, dryRun bool,
-) (s rebalance.Status, _ error) {
+) (s RebalanceStatus, _ error) {
 	switch err := in.begin(ctx); {
 	case err != nil:
 		return s, err
@@ -24,7 +23,7 @@ func (in *Inspector) Rebalance(ctx context.Context, rate int, dryRun bool,
 		return s, fmt.Errorf("%w: a single broker has no other node for its clients",
 			errors.ErrUnsupported)
 	}
-	run, err := rebalance.Plan(ctx, rebalancing{in}, rate)
+	run, err := planRebalance(ctx, rebalancing{in}, rate)
 	switch {
 	case err != nil:
 		return s, err
@@ -36,7 +35,7 @@ func (in *Inspector) Rebalance(ctx context.Context, rate int, dryRun bool,
 		all, err := askEvery(ctx, in, in.progress, false)
 		for i := range all {
 			if all[i].Running && all[i].Node != self {
-				return rebalance.Busy(all[i].Node)
+				return errRebalanceBusy(all[i].Node)
 			}
 		}
 		return err
@@ -46,7 +45,7 @@ func (in *Inspector) Rebalance(ctx context.Context, rate int, dryRun bool,
 // RebalanceStatus describes the latest rebalance of the nodes that answer. With stop, it ends that
 // first, and all nodes that could lead one must answer.
 func (in *Inspector) RebalanceStatus(ctx context.Context, stop bool,
-) (latest rebalance.Status, _ error) {
+) (latest RebalanceStatus, _ error) {
 	if err := in.beginLocal(ctx); err != nil {
 		return latest, err
 	}
@@ -73,7 +72,7 @@ func (in *Inspector) RebalanceStatus(ctx context.Context, stop bool,
 	return latest, nil
 }
 
-func (in *Inspector) serveProgress(ctx context.Context, stop bool) (_ rebalance.Status, err error) {
+func (in *Inspector) serveProgress(ctx context.Context, stop bool) (_ RebalanceStatus, err error) {
 	if stop {
 		err = in.rebalancer.Stop(ctx)
 	}
@@ -95,19 +94,19 @@ func askEvery[Request, Answer any](ctx context.Context, in *Inspector, ask call[
 	return answers, nil
 }
 
-// rebalancing implements rebalance.Cluster.
+// rebalancing implements rebalanceCluster.
 type rebalancing struct{ in *Inspector }
 
 type loadRequest struct{ CountMovable bool }
 
-func (c rebalancing) Loads(ctx context.Context, countMovable bool) ([]rebalance.Load, error) {
+func (c rebalancing) Loads(ctx context.Context, countMovable bool) ([]nodeLoad, error) {
 	return askEvery(ctx, c.in, c.in.load, loadRequest{countMovable})
 }
 
-func (in *Inspector) serveLoad(_ context.Context, r loadRequest) (rebalance.Load, error) {
+func (in *Inspector) serveLoad(_ context.Context, r loadRequest) (nodeLoad, error) {
 	facts := in.b.NodeFacts()
 	name := in.b.NodeName()
-	l := rebalance.Load{
+	l := nodeLoad{
 		Node: name, Now: time.Now().Round(0), Serving: facts.Serving && !facts.Draining,
 		Full: facts.Failure != nil, Connected: int(in.b.Counters().Online.Load()),
 	}
@@ -148,7 +147,7 @@ func (c rebalancing) Candidates(ctx context.Context, node string, before time.Ti
 	return askNode(ctx, c.in, node, c.in.candidates, candidatesRequest{before, n})
 }
 
-// serveCandidates prefers the clients that lose no message while they are away. Among equals it
+// serveCandidates prefers the clients that lose no message while they are offline. Among equals it
 // chooses by chance, because similar names often belong to the instances of one service.
 func (in *Inspector) serveCandidates(_ context.Context, r candidatesRequest,
 ) (ids []string, _ error) {
@@ -159,7 +158,7 @@ func (in *Inspector) serveCandidates(_ context.Context, r candidatesRequest,
 	size := 0
 	for _, id := range slices.Concat(lasting, others) {
 		size += len(id)
-		if len(ids) >= min(r.Limit, rebalance.MaxRound) || size > maxPageBytes {
+		if len(ids) >= min(r.Limit, maxRebalanceRound) || size > maxPageBytes {
 			break
 		}
 		ids = append(ids, id)
@@ -169,11 +168,11 @@ func (in *Inspector) serveCandidates(_ context.Context, r candidatesRequest,
 
 type redirectRequest struct {
 	Before  time.Time
-	Clients []rebalance.Redirection
+	Clients []redirection
 }
 
 func (c rebalancing) Redirect(ctx context.Context, node string, before time.Time,
-	clients []rebalance.Redirection,
+	clients []redirection,
 ) (int, error) {
 	ctx, cancel := context.WithTimeout(ctx, scanTimeout)
 	defer cancel()

@@ -12,8 +12,6 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
-
-	"github.com/shoalmq/shoal/internal/operate/rebalance"
 )
 
 // modelCluster has the numbers of clients of a cluster. Only the rebalance's goroutine uses it.
@@ -31,7 +29,7 @@ type modelReturn struct {
 	node int
 }
 
-func (m *modelCluster) Loads(context.Context, bool) (loads []rebalance.Load, _ error) {
+func (m *modelCluster) Loads(context.Context, bool) (loads []nodeLoad, _ error) {
 	m.returning = slices.DeleteFunc(m.returning, func(r modelReturn) bool {
 		if r.at.After(time.Now()) {
 			return false
@@ -41,7 +39,7 @@ func (m *modelCluster) Loads(context.Context, bool) (loads []rebalance.Load, _ e
 	})
 	for i, n := range m.connected {
 		name := strconv.Itoa(i)
-		loads = append(loads, rebalance.Load{
+		loads = append(loads, nodeLoad{
 			Node: name, Reference: name, Serving: true, Connected: n, Movable: m.old[i],
 		})
 	}
@@ -55,7 +53,7 @@ func (m *modelCluster) Candidates(_ context.Context, node string, _ time.Time, n
 }
 
 func (m *modelCluster) Redirect(_ context.Context, node string, _ time.Time,
-	clients []rebalance.Redirection,
+	clients []redirection,
 ) (int, error) {
 	i, err := strconv.Atoi(node)
 	for _, c := range clients {
@@ -100,12 +98,12 @@ func TestRebalanceTakesNoNodeBelowItsTarget(t *testing.T) {
 				}
 				return r, random.Float64() >= never
 			}
-			var b rebalance.Rebalancer
+			var b rebalancer
 			m.closed = func(node int) {
 				target := max(b.Status().Nodes[node].Target, total/len(counts))
 				assert.GreaterOrEqual(t, m.connected[node], target, "seed %d, from %v", seed, counts)
 			}
-			run, err := rebalance.Plan(t.Context(), m, 1+random.IntN(100))
+			run, err := planRebalance(t.Context(), m, 1+random.IntN(100))
 			require.NoError(t, err)
 			_, err = b.Start(run, "0", slog.New(slog.DiscardHandler), func() error { return nil },
 				func(carryOut func(context.Context)) error {

@@ -7,9 +7,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/broker/admission"
+	"github.com/shoalmq/shoal/internal/broker/bans"
 	"github.com/shoalmq/shoal/internal/broker/membership"
-	"github.com/shoalmq/shoal/internal/broker/view"
+	"github.com/shoalmq/shoal/internal/broker/monitor"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -29,11 +29,11 @@ func checkPlainFilter(filter string) error {
 
 // RetainedMessages returns a page of retained messages. Their keys are their topics.
 func (in *Inspector) RetainedMessages(ctx context.Context, q RetainedQuery, p Paging,
-) (Page[view.MessageInfo], error) {
+) (Page[monitor.MessageInfo], error) {
 	if err := checkPlainFilter(q.Filter); err != nil && q.Filter != "" {
-		return Page[view.MessageInfo]{}, err
+		return Page[monitor.MessageInfo]{}, err
 	}
-	return localPage(ctx, in, "retained messages", p, func(after string, p *part[view.MessageInfo]) {
+	return localPage(ctx, in, "retained messages", p, func(after string, p *part[monitor.MessageInfo]) {
 		now := in.b.Nano()
 		in.b.RetainedStore().From(q.Filter, after, func(topic string, m *core.Message) bool {
 			if topic == after || m.Expired(now) {
@@ -134,18 +134,18 @@ func (in *Inspector) DeleteRetained(ctx context.Context, filter string) (deleted
 }
 
 // Bans returns a page of the bans that contain a text.
-func (in *Inspector) Bans(ctx context.Context, text string, p Paging) (Page[admission.Ban], error) {
-	return localPage(ctx, in, "bans", p, func(after string, p *part[admission.Ban]) {
+func (in *Inspector) Bans(ctx context.Context, text string, p Paging) (Page[bans.Ban], error) {
+	return localPage(ctx, in, "bans", p, func(after string, p *part[bans.Ban]) {
 		wanted := newSearch(text)
-		bans, now := in.b.BanList().Sorted(), time.Now()
-		first, found := slices.BinarySearchFunc(bans, after, func(b admission.Ban, key string) int {
+		list, now := in.b.BanList().Sorted(), time.Now()
+		first, found := slices.BinarySearchFunc(list, after, func(b bans.Ban, key string) int {
 			return strings.Compare(banKey(&b), key)
 		})
 		if found {
 			first++
 		}
-		for i := first; i < len(bans); i++ {
-			ban := &bans[i]
+		for i := first; i < len(list); i++ {
+			ban := &list[i]
 			p.Work++
 			address := ""
 			if ban.Address.IsValid() {
@@ -161,7 +161,7 @@ func (in *Inspector) Bans(ctx context.Context, text string, p Paging) (Page[admi
 
 // banKey returns a key in the order of BanList.Sorted. It is hexadecimal, because the names in a
 // ban may be any bytes.
-func banKey(ban *admission.Ban) string {
+func banKey(ban *bans.Ban) string {
 	addr := ban.Address.Addr()
 	return fmt.Sprintf("%x %x %03d %x %03d", ban.ClientID, ban.Principal, addr.BitLen(), addr.AsSlice(),
 		ban.Address.Bits()+1)

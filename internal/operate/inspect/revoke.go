@@ -5,16 +5,16 @@ import (
 	"errors"
 
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/broker/recheck"
-	"github.com/shoalmq/shoal/internal/broker/tenancy"
+	"github.com/shoalmq/shoal/internal/broker/access"
+	"github.com/shoalmq/shoal/internal/state/naming"
 )
 
 const revokeName = "revoke"
 
 // Revoke ends the logins of a user on all nodes.
 func (in *Inspector) Revoke(ctx context.Context, user string) error {
-	var u recheck.User
-	u.Tenant, u.Name = tenancy.Split(user)
+	var u access.User
+	u.Tenant, u.Name = naming.SplitTenant(user)
 	if u.Name == "" {
 		return invalid("the name of the user is empty")
 	}
@@ -37,7 +37,7 @@ func (in *Inspector) Revoke(ctx context.Context, user string) error {
 	}
 }
 
-func (in *Inspector) revokeOnMembers(ctx context.Context, u recheck.User) error {
+func (in *Inspector) revokeOnMembers(ctx context.Context, u access.User) error {
 	var silent []Unanswered
 	var failures []error
 	for _, r := range askEach(ctx, in.members(), in.revoke, u) {
@@ -55,6 +55,6 @@ func (in *Inspector) revokeOnMembers(ctx context.Context, u recheck.User) error 
 	return errors.Join(failures...)
 }
 
-func (in *Inspector) serveRevoke(ctx context.Context, u recheck.User) (none, error) {
+func (in *Inspector) serveRevoke(ctx context.Context, u access.User) (none, error) {
 	return none{}, in.b.Revoke(ctx, u)
 }

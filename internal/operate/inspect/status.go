@@ -119,7 +119,7 @@ func (s *ClusterStatus) addApart(reporters map[string][]string) {
 	}
 }
 
-// fullTables returns the problem of tables that have no room for a large write, or "".
+// fullTables returns the problem of tables that have no space for a large write, or "".
 func (in *Inspector) fullTables() string {
 	limit := in.describers.tableLimit
 	_, used := in.b.Tables().Total()
@@ -131,7 +131,8 @@ func (in *Inspector) fullTables() string {
 		used, limit)
 }
 
-// unfinishedRestore returns the problem of a restore that has begun and not ended, or "".
+// unfinishedRestore returns the problem of a restore that has started and not ended, or
+// "".
 func (in *Inspector) unfinishedRestore() string {
 	marks := in.b.Tables().List(inventory.RestoreTable, "", "", 1)
 	if len(marks) == 0 {
@@ -308,13 +309,13 @@ func (n *NodeStatus) problems() (list []string) {
 	m := &n.Metrics
 	switch atLimit := m.BacklogLimit > 0 && m.BacklogBytes >= m.BacklogLimit; {
 	case atLimit && n.Witness:
-		add("is a witness without room for more backlog: give it a disk as large as the others have")
+		add("is a witness without space for more backlog: give it a disk as large as the others have")
 	case m.BacklogLimit == metrics.NoRoom:
-		add("has no room for the messages of clients that are away or behind, because a disk or " +
-			"the store is nearly full: give it more room, or delete queues or retained messages")
+		add("has no space for the messages of clients that are offline or behind, because a disk or " +
+			"the store is nearly full: give it more space, or delete queues or retained messages")
 	case atLimit:
 		add("has a backlog at its limit of %d bytes, and refuses messages for clients that are "+
-			"away or behind: empty their queues, or raise WithBacklogLimit (limits.backlog-bytes)",
+			"offline or behind: empty their queues, or raise WithBacklogLimit (limits.backlog-bytes)",
 			m.BacklogLimit)
 	}
 	if d := n.Disk; d.Fault != "" {

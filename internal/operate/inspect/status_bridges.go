@@ -5,8 +5,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/broker/ownqueue"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
+	"github.com/shoalmq/shoal/internal/state/naming"
 )
 
 // bridgePatience is how long the problem of a bridge must have lasted before it degrades the
@@ -39,7 +39,7 @@ func (s *ClusterStatus) addBridges(node string, a *statusAnswer) {
 
 // titleOf returns how the status calls a bridge, or a subscription that is listed as one.
 func titleOf(b *inventory.Bridge) string {
-	if strings.HasPrefix(b.Name, ownqueue.SubscriptionLetters) {
+	if strings.HasPrefix(b.Name, naming.SubscriptionLetters) {
 		return b.Name
 	}
 	return "bridge " + b.Name
@@ -56,11 +56,27 @@ func bridgeProblem(node string, b *inventory.Bridge, lasted time.Duration) strin
 		facts[0] = fmt.Sprintf("a backlog of %s, the oldest %v old", counted(b.Queued, "message"),
 			b.OldestAge.Round(time.Second))
 	}
+	for _, q := range b.Queues {
+		if len(b.Queues) > 1 && q.Queued > 0 {
+			facts = append(facts, fmt.Sprintf("%d in %s, the oldest %v old", q.Queued,
+				titleOfQueue(q.Name), q.OldestAge.Round(time.Second)))
+		}
+		if q.Dropped > 0 {
+			facts = append(facts, fmt.Sprintf("%d dropped from %s", q.Dropped, titleOfQueue(q.Name)))
+		}
+	}
 	if b.DeadLetters > 0 {
 		facts = append(facts, counted(b.DeadLetters, "dead letter"))
 	}
 	return fmt.Sprintf("%s has been failing for %v (%s): %.300s", who, lasted.Round(time.Second),
 		strings.Join(facts, "; "), b.Problem)
+}
+
+func titleOfQueue(name string) string {
+	if name == "" {
+		return "the main queue"
+	}
+	return "the queue " + name
 }
 
 // counted returns a number with its noun.

@@ -9,14 +9,14 @@ import (
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/release"
-	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
+	"github.com/shoalmq/shoal/internal/state/naming"
 )
 
 // Some things work only if all nodes have them alike. Each node names these in its answer, and the
 // node that makes the status compares them. Of a setting only a digest is sent, and none is shown.
 
-// Wiring describes what the program has given to the broker of this node.
+// Wiring describes what the application has given to the broker of this node.
 type Wiring struct {
 	Problems []string // of its services
 	Warnings []string
@@ -28,7 +28,7 @@ type Wiring struct {
 	// Passing is Filters for the results of Broker.Subscribe, which the nodes need not share.
 	Passing map[string][]string
 	// Readers has what the handlers of streams read, by the ClientIDs of their sessions.
-	Readers map[string]streamname.Filter
+	Readers map[string]naming.StreamFilter
 	// Settings has the values that must be the same on all nodes.
 	Settings map[string]string
 }

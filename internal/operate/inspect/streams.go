@@ -11,15 +11,12 @@ func (in *Inspector) HistoriesPage(ctx context.Context, prefix, cursor string, l
 ) (page inventory.HistoriesPage, _ error) {
 	q := sessionQuery{ClientQuery: ClientQuery{Prefix: prefix}}
 	sessions, err := in.clients.page(ctx, q, "", Paging{cursor, limit})
-	page.Next = sessions.Next
+	page.Next, page.Unanswered = sessions.Next, sessions.Unanswered
 	for i := range sessions.Items {
 		s := &sessions.Items[i]
 		page.Items = append(page.Items, inventory.History{
 			ClientID: s.ClientID, Node: s.Node, Messages: s.Queued, Bytes: s.QueuedBytes,
 		})
-	}
-	for _, u := range sessions.Unanswered {
-		page.Unanswered = append(page.Unanswered, inventory.Unanswered(u))
 	}
 	return page, err
 }
@@ -33,7 +30,7 @@ func (in *Inspector) Histories(ctx context.Context, prefix string,
 			return nil, err
 		}
 		if len(page.Unanswered) > 0 {
-			return nil, &UnansweredError{[]Unanswered{Unanswered(page.Unanswered[0])}}
+			return nil, &UnansweredError{page.Unanswered[:1]}
 		}
 		all = append(all, page.Items...)
 		if page.Next == "" {

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/broker/engine"
-	"github.com/shoalmq/shoal/internal/broker/view"
+	"github.com/shoalmq/shoal/internal/broker/monitor"
 	"github.com/shoalmq/shoal/topics"
 )
 
@@ -16,7 +16,7 @@ const sharePrefix = "$share/"
 
 // Subscriptions returns a page of subscriptions. A key is a ClientID, U+0000 and a filter.
 func (in *Inspector) Subscriptions(ctx context.Context, q SubscriptionQuery, p Paging,
-) (page Page[view.ClientSubscription], _ error) {
+) (page Page[monitor.ClientSubscription], _ error) {
 	if err := topics.ValidateFilter(q.Filter); err != nil && q.Filter != "" {
 		return page, invalid("the filter is %.200q: %v", q.Filter, err)
 	}
@@ -30,7 +30,7 @@ func (in *Inspector) Subscriptions(ctx context.Context, q SubscriptionQuery, p P
 }
 
 func (in *Inspector) serveSubscriptions(q *SubscriptionQuery, after string,
-	p *part[view.ClientSubscription],
+	p *part[monitor.ClientSubscription],
 ) {
 	group := ""
 	covering := q.Filter
@@ -89,8 +89,8 @@ func (in *Inspector) eachSubscriber(q *SubscriptionQuery, first string,
 func anySubscription(_, _ string) bool { return true }
 
 // addSubscriptions adds the subscriptions of a session whose keys are greater than after. It
-// returns false if there was no room for all.
-func addSubscriptions(p *part[view.ClientSubscription], s *engine.Session, after string,
+// returns false if there was no space for all.
+func addSubscriptions(p *part[monitor.ClientSubscription], s *engine.Session, after string,
 	keep func(filter, match string) bool,
 ) bool {
 	afterFilter, isWithin := strings.CutPrefix(after, s.ClientID()+"\x00")
@@ -110,8 +110,8 @@ func addSubscriptions(p *part[view.ClientSubscription], s *engine.Session, after
 	return true
 }
 
-func mergeSubscriptions(into, other *view.ClientSubscription) {
-	if other.State == view.Connected {
+func mergeSubscriptions(into, other *monitor.ClientSubscription) {
+	if other.State == monitor.Connected {
 		*into = *other
 	}
 }
@@ -125,7 +125,7 @@ func (in *Inspector) Filters(ctx context.Context, q FilterQuery, p Paging,
 	return in.filters.page(ctx, q, q.Node, p)
 }
 
-// eachFilter calls add for the filters of this node that begin with base and match a query.
+// eachFilter calls add for the filters of this node that start with base and match a query.
 func eachFilter[T any](b *engine.Broker, q *FilterQuery, base, after string, p *part[T],
 	add func(filter string, count int) bool,
 ) {
@@ -190,11 +190,11 @@ func (in *Inspector) serveGroups(q *FilterQuery, after string, p *part[SharedGro
 func (in *Inspector) describeGroup(name string, backlogs *engine.Backlogs) SharedGroup {
 	share, _, _ := topics.ParseShare(name)
 	g := SharedGroup{Name: name, ShareName: share.Group, TopicFilter: share.Filter}
-	in.b.EachMember(name, backlogs, func(m view.GroupMember, bytes int) {
+	in.b.EachMember(name, backlogs, func(m monitor.GroupMember, bytes int) {
 		g.MemberCount++
 		g.Backlog += m.Backlog
 		g.BacklogBytes += bytes
-		if m.State == view.Connected {
+		if m.State == monitor.Connected {
 			g.Connected++
 		}
 		g.Members = append(g.Members, m)
@@ -208,7 +208,7 @@ func (in *Inspector) describeGroup(name string, backlogs *engine.Backlogs) Share
 
 // trimMembers keeps the active member, and those with the largest backlog.
 func (g *SharedGroup) trimMembers() {
-	slices.SortFunc(g.Members, func(a, b view.GroupMember) int {
+	slices.SortFunc(g.Members, func(a, b monitor.GroupMember) int {
 		switch {
 		case a.Active && !b.Active:
 			return -1

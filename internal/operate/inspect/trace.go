@@ -12,7 +12,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/memory"
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/broker/trace"
+	"github.com/shoalmq/shoal/internal/broker/monitor"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -37,13 +37,13 @@ const (
 
 type pollRequest struct {
 	ID      string
-	Options trace.Options // Duration is what remains
+	Options monitor.TraceOptions // Duration is what remains
 	Wait    time.Duration
 	Finish  bool // record nothing more, and end when the last event is taken
 }
 
 type pollAnswer struct {
-	Events  []trace.Event
+	Events  []monitor.TraceEvent
 	More    bool
 	Started bool // the node has had no Recorder
 }
@@ -77,7 +77,7 @@ func (in *Inspector) servePoll(ctx context.Context, r pollRequest) (a pollAnswer
 }
 
 // completeOptions checks the options, and fills in the defaults.
-func completeOptions(o *trace.Options) (err error) {
+func completeOptions(o *monitor.TraceOptions) (err error) {
 	o.Duration = cmp.Or(o.Duration, defaultDuration)
 	o.MaxEvents = cmp.Or(o.MaxEvents, defaultEvents)
 	o.Address, err = normalNetwork(o.Address)
@@ -90,9 +90,9 @@ func completeOptions(o *trace.Options) (err error) {
 		return invalid("the duration is %v; use at most %v", o.Duration, maxDuration)
 	case o.MaxEvents < 0 || o.MaxEvents > maxEvents:
 		return invalid("the number of events is %d; use 1 to %d", o.MaxEvents, maxEvents)
-	case o.PayloadBytes < 0 || o.PayloadBytes > trace.MaxPayloadBytes:
+	case o.PayloadBytes < 0 || o.PayloadBytes > monitor.MaxPayloadBytes:
 		return invalid("the number of payload bytes is %d; use 0 to %d", o.PayloadBytes,
-			trace.MaxPayloadBytes)
+			monitor.MaxPayloadBytes)
 	case o.Filter != "":
 		err = checkPlainFilter(o.Filter)
 	}
@@ -103,13 +103,13 @@ func completeOptions(o *trace.Options) (err error) {
 type Trace struct {
 	in      *Inspector
 	id      string
-	options trace.Options
+	options monitor.TraceOptions
 	end     time.Time
 	stop    context.CancelFunc
 	done    chan struct{} // closed when all nodes have sent their last events
 
 	mu      sync.Mutex
-	unread  trace.Buffer
+	unread  monitor.TraceBuffer
 	count   int
 	changed syncx.Broadcast
 	ended   bool
@@ -117,10 +117,10 @@ type Trace struct {
 
 // Trace starts a trace on all nodes. Its goroutines end with ctx, with the broker, at the limits of
 // o, or by Close.
-func (in *Inspector) Trace(ctx context.Context, o TraceOptions) (*Trace, error) {
+func (in *Inspector) Trace(ctx context.Context, o monitor.TraceOptions) (*Trace, error) {
 	t := &Trace{
-		in: in, id: rand.Text(), options: trace.Options(o), done: make(chan struct{}),
-		unread: trace.Buffer{MaxBytes: memory.Buffer(unreadBytes)},
+		in: in, id: rand.Text(), options: o, done: make(chan struct{}),
+		unread: monitor.TraceBuffer{MaxBytes: memory.Buffer(unreadBytes)},
 	}
 	if err := cmp.Or(in.beginLocal(ctx), completeOptions(&t.options)); err != nil {
 		return nil, err
@@ -184,7 +184,7 @@ func (t *Trace) run(ctx context.Context, sources map[string]*source) {
 }
 
 // add adds events for the caller, and stops the trace when it has enough.
-func (t *Trace) add(events ...trace.Event) {
+func (t *Trace) add(events ...monitor.TraceEvent) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	events = events[:min(len(events), t.options.MaxEvents-t.count)]
@@ -199,7 +199,7 @@ func (t *Trace) add(events ...trace.Event) {
 }
 
 // Next returns the next event, or io.EOF after the last one.
-func (t *Trace) Next(ctx context.Context) (e trace.Event, _ error) {
+func (t *Trace) Next(ctx context.Context) (e monitor.TraceEvent, _ error) {
 	var end error
 	err := t.changed.Until(ctx, &t.mu, func() bool {
 		if t.unread.Len() > 0 {
@@ -258,9 +258,9 @@ func (s *source) poll(ctx context.Context, wait time.Duration, finish bool) (mor
 	return a.More
 }
 
-// handle passes on the events of an answer, or reports the beginning of a gap.
+// handle passes on the events of an answer, or reports the start of a gap.
 func (s *source) handle(a *pollAnswer, err error) {
-	gap := trace.Event{Time: time.Now(), Node: s.node, Kind: trace.Gap}
+	gap := monitor.TraceEvent{Time: time.Now(), Node: s.node, Kind: monitor.TraceGap}
 	switch {
 	case s.failing:
 	case errs.ReasonCodeOf(err, 0) == packets.QuotaExceeded:

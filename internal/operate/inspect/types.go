@@ -6,7 +6,8 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/membership"
-	"github.com/shoalmq/shoal/internal/broker/view"
+	"github.com/shoalmq/shoal/internal/broker/monitor"
+	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -26,10 +27,7 @@ type Paging struct {
 }
 
 // Unanswered is the internal form of shoal.Unanswered.
-type Unanswered struct {
-	Node   string
-	Reason string
-}
+type Unanswered = inventory.Unanswered
 
 // ClientQuery is the internal form of shoal.ClientQuery.
 type ClientQuery struct {
@@ -80,7 +78,7 @@ type SharedGroup struct {
 	Connected    int
 	Backlog      int
 	BacklogBytes int
-	Members      []view.GroupMember
+	Members      []monitor.GroupMember
 }
 
 // RetainedQuery is the internal form of shoal.RetainedQuery.
@@ -164,11 +162,11 @@ type Explanation struct {
 	Cause    string
 	Summary  string
 	Findings []Finding
-	Client   *view.Client
-	Matching []view.ClientSubscription
+	Client   *monitor.Client
+	Matching []monitor.ClientSubscription
 	Nearest  string
 	QoS      packets.QoS
-	Drops    []view.DropCount
+	Drops    []monitor.DropCount
 }
 
 // Finding is the internal form of shoal.Finding.
@@ -176,14 +174,4 @@ type Finding struct {
 	Verdict string
 	Cause   string
 	Text    string
-}
-
-// TraceOptions is the internal form of shoal.TraceOptions.
-type TraceOptions struct {
-	ClientID     string
-	Address      netip.Prefix
-	Filter       string
-	Duration     time.Duration
-	MaxEvents    int
-	PayloadBytes int
 }

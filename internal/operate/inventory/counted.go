@@ -25,8 +25,8 @@ func EncodeCounted(filters []string) []byte {
 	return value
 }
 
-// DecodeCounted returns the filters in the record, sorted. It leaves out what is not valid, since a
-// program can write to any table.
+// DecodeCounted returns the filters in the record, sorted. It leaves out what is not valid, since
+// an application can write to any table.
 func DecodeCounted(value []byte) (filters []string) {
 	if json.Unmarshal(value, &filters) != nil {
 		return nil

@@ -6,8 +6,7 @@ import (
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
-	"github.com/shoalmq/shoal/internal/broker/streamname"
-	"github.com/shoalmq/shoal/internal/broker/tenancy"
+	"github.com/shoalmq/shoal/internal/state/naming"
 	"github.com/shoalmq/shoal/topics"
 )
 
@@ -22,7 +21,7 @@ func CheckOwnFilters(filters []string, hasStreams bool) error {
 	return errors.Join(all...)
 }
 
-// CheckOwnFilter returns an error if the program, a bridge or a message rule could never get a
+// CheckOwnFilter returns an error if the application, a bridge or a message rule could never get a
 // message for a TopicFilter. It does not check that the filter is valid. Without streams, the
 // topics below "$stream" are ordinary ones.
 func CheckOwnFilter(filter string, hasStreams bool) error {
@@ -30,10 +29,10 @@ func CheckOwnFilter(filter string, hasStreams bool) error {
 	if isShared && err == nil {
 		filter = share.Filter
 	}
-	rest, inTenants := strings.CutPrefix(filter, tenancy.Root)
+	rest, inTenants := strings.CutPrefix(filter, naming.TenantRoot)
 	if inTenants && rest != "#" {
 		tenant, own, hasTopic := strings.Cut(rest, "/")
-		if err := tenancy.Check(tenant); err != nil && tenant != "+" {
+		if err := naming.CheckTenant(tenant); err != nil && tenant != "+" {
 			return fmt.Errorf("%w; + stands for all tenants", err)
 		}
 		if !hasTopic {
@@ -43,8 +42,8 @@ func CheckOwnFilter(filter string, hasStreams bool) error {
 	}
 	switch first, _, _ := strings.Cut(filter, "/"); {
 	case first == "$share" && (inTenants || isShared && err == nil):
-		return errors.New("$share and the name of the group stand once, at the very beginning")
-	case first == streamname.Level && hasStreams:
+		return errors.New("$share and the name of the group stand once, at the very start")
+	case first == naming.StreamLevel && hasStreams:
 		return errors.New("only MQTT clients read a stream by a filter; subscribe to the topics of " +
 			"its messages, or read it with package streams")
 	}

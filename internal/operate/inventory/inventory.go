@@ -12,8 +12,9 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/memory"
 	"github.com/shoalmq/shoal/internal/base/metrics"
-	"github.com/shoalmq/shoal/internal/broker/recheck"
-	"github.com/shoalmq/shoal/internal/broker/tenancy"
+	"github.com/shoalmq/shoal/internal/broker/access"
+	"github.com/shoalmq/shoal/internal/broker/bans"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -43,7 +44,8 @@ type Source interface {
 	Settings(ctx context.Context, node string) ([]Setting, error)
 	// SetSettings replaces the function that returns those of this node.
 	SetSettings(describe func() []Setting)
-	// SetWarnings sets the function that returns warnings of the program, for the status.
+	// SetWarnings sets the function that returns warnings of the application, for the
+	// status.
 	SetWarnings(describe func() []string)
 	// Stopped returns a channel that is closed when this broker has stopped, perhaps by itself.
 	Stopped() <-chan struct{}
@@ -59,11 +61,12 @@ type Source interface {
 	InvalidateHere()
 	// AuthorizeDelayed returns an error unless the client with a login may still publish to a
 	// topic.
-	AuthorizeDelayed(ctx context.Context, l recheck.Login, clientID, topic string, qos packets.QoS,
+	AuthorizeDelayed(ctx context.Context, l access.StoredLogin, clientID, topic string,
+		qos packets.QoS,
 		retain bool) error
 	// OnRevoke adds a function that Broker.Revoke calls on each node.
-	OnRevoke(fn func(context.Context, recheck.User) error)
-	// Kill makes the broker call no code of the program any more; see clustertest.Cluster.Kill.
+	OnRevoke(fn func(context.Context, access.User) error)
+	// Kill makes the broker call no code of the application any more; see clustertest.Cluster.Kill.
 	Kill()
 	// IsLive is for tests. It reports whether a session is live on this node, and not a record.
 	IsLive(clientID string) bool
@@ -71,19 +74,23 @@ type Source interface {
 	Checksums() map[string]uint64
 	// LimitStatus describes the limits that many clients share.
 	LimitStatus() metrics.LimitStatus
-	// NamedQueues and Handlers describe the program's subscriptions on this node.
+	// NamedQueues and Handlers describe the application's subscriptions on this node.
 	NamedQueues() []metrics.NamedQueue
 	Handlers() []metrics.Handler
 	// LeftLetters describes the dead letters on this node whose bridge or subscription the node
 	// does not have, each as a bridge that is stopped.
 	LeftLetters() []Bridge
-	// HistoriesPage lists the sessions of streams whose ClientIDs begin with prefix. Histories
+	// HistoriesPage lists the sessions of streams whose ClientIDs start with prefix. Histories
 	// returns all pages, or an error if a node does not answer.
 	HistoriesPage(ctx context.Context, prefix, cursor string, limit int) (HistoriesPage, error)
 	Histories(ctx context.Context, prefix string) ([]History, error)
-	// DeleteOwnSession is Broker.DeleteSession for one of the broker's own sessions. The node that
-	// has the session refuses while it uses the session.
+	// DeleteOwnSession is Broker.DeleteSession for a system session. The node that has the session
+	// refuses while it uses the session.
 	DeleteOwnSession(ctx context.Context, clientID string) error
+	// BanOf returns a ban that keeps a client out, or nil. address has the form host:port.
+	BanOf(clientID, user, address string) *Ban
+	// SameBan returns the ban that a new one would replace, or nil.
+	SameBan(next Ban) *Ban
 	// HasUsers reports whether the broker verifies who its clients are.
 	HasUsers() bool
 	// Hooks returns the arguments of shoal.WithHook. The caller must not change the list.
@@ -110,10 +117,13 @@ type Source interface {
 	// CheckProtection returns the warnings about these names for a broker that is not started.
 	CheckProtection() []string
 	// Tenancy returns what keeps the limits of tenants on this node.
-	Tenancy() *tenancy.Limiter
+	Tenancy() *limits.Tenants
 	// Memory returns the budget of shoal.WithMemoryLimit. Without a limit it refuses nothing.
 	Memory() *memory.Budget
 }
+
+// Ban is shoal.Ban.
+type Ban = bans.Ban
 
 // Hold is an inproc.Hold. It ends by itself unless Begin is called within two seconds.
 type Hold interface {
@@ -121,8 +131,8 @@ type Hold interface {
 	Release()
 }
 
-// RestoreTable has a record for each restore that has begun and not ended.
-// Its key says what is restored, and its value describes the backup. No backup has this table.
+// RestoreTable has a record for each restore that has started and not ended. Its key says what is
+// restored, and its value describes the backup. No backup has this table.
 const RestoreTable = "shoal.restore"
 
 // Unanswered is shoal.Unanswered.
@@ -177,6 +187,15 @@ type Bridge struct {
 	OldestAge                    time.Duration
 	SetAside                     uint64
 	DeadLetters, DeadLetterBytes int
+	Queues                       []BridgeQueue `json:",omitempty"`
+}
+
+// BridgeQueue describes a queue of a bridge; see shoal.BridgeQueue.
+type BridgeQueue struct {
+	Name                string
+	Queued, QueuedBytes int
+	OldestAge           time.Duration
+	Dropped, Replaced   uint64
 }
 
 // Setting is a key with its value in force, without secrets.

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/shoalmq/shoal/internal/broker/tenancy"
+	"github.com/shoalmq/shoal/internal/state/naming"
 	"github.com/shoalmq/shoal/topics"
 )
 
@@ -12,7 +12,7 @@ import (
 const TenantsTable = "shoal.tenants"
 
 // InAllTenants returns the filter that matches in each tenant what filter matches outside them. It
-// returns "" for a filter that begins with "$", since tenants have no such topics.
+// returns "" for a filter that starts with "$", since tenants have no such topics.
 func InAllTenants(filter string) string {
 	inner := filter
 	if share, ok, err := topics.ParseShare(filter); ok && err == nil {
@@ -21,7 +21,7 @@ func InAllTenants(filter string) string {
 	if inner == "" || strings.HasPrefix(inner, "$") {
 		return ""
 	}
-	return strings.TrimSuffix(filter, inner) + tenancy.Prefix("+") + inner
+	return strings.TrimSuffix(filter, inner) + naming.TenantPrefix("+") + inner
 }
 
 // WithAllTenants returns the filters, and InAllTenants of each.
@@ -47,7 +47,7 @@ func MissesTenants(filters []string) (filter string) {
 		if share, ok, err := topics.ParseShare(f); ok && err == nil {
 			f = share.Filter
 		}
-		if topics.Overlap(f, tenancy.Root+"#") {
+		if topics.Overlap(f, naming.TenantRoot+"#") {
 			return ""
 		}
 		if filter == "" && InAllTenants(f) != "" {

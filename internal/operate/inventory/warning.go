@@ -13,7 +13,7 @@ import (
 )
 
 // lastWarning is the handler of a bridge's logger. It remembers the last warning, because a bridge
-// retries by itself while the other system is away, and so returns no error.
+// retries by itself while the other system is unavailable, and so returns no error.
 type lastWarning struct {
 	slog.Handler
 	last *atomic.Pointer[warning]
@@ -59,7 +59,8 @@ func (l lastWarning) WithGroup(name string) slog.Handler {
 	return lastWarning{l.Handler.WithGroup(name), l.last}
 }
 
-// SettingName implements setting.Namer, so that the remedies of a bridge name the program's keys.
+// SettingName implements setting.Namer, so that the remedies of a bridge name the application's
+// keys.
 func (l lastWarning) SettingName(name string) string {
 	if n, ok := l.Handler.(setting.Namer); ok {
 		return n.SettingName(name)

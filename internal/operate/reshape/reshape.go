@@ -23,7 +23,7 @@ func set(to, from reflect.Value) {
 	case t == from.Type():
 		to.Set(from)
 	case kind == reflect.Struct:
-		for i := range t.NumField() {
+		for i := range min(t.NumField(), from.NumField()) {
 			set(to.Field(i), from.Field(i))
 		}
 	case from.IsZero():
@@ -53,15 +53,15 @@ func set(to, from reflect.Value) {
 }
 
 // Check returns an error unless A and B have the same shape: the same kinds and, in structs, the
-// same exported fields in the same order.
+// same exported fields in the same order. One of two structs may end with unexported fields, which
+// To leaves out.
 func Check[A, B any]() error { return check(reflect.TypeFor[A](), reflect.TypeFor[B]()) }
 
 func check(a, b reflect.Type) error {
 	switch kind := a.Kind(); {
 	case a == b:
 		return nil
-	case kind != b.Kind(), kind == reflect.Array && a.Len() != b.Len(),
-		kind == reflect.Struct && a.NumField() != b.NumField():
+	case kind != b.Kind(), kind == reflect.Array && a.Len() != b.Len():
 		return fmt.Errorf("%v and %v differ", a, b)
 	case kind == reflect.Struct:
 		return checkFields(a, b)
@@ -77,8 +77,18 @@ func check(a, b reflect.Type) error {
 }
 
 func checkFields(a, b reflect.Type) error {
+	if a.NumField() < b.NumField() {
+		a, b = b, a
+	}
 	for i := range a.NumField() {
-		f, g := a.Field(i), b.Field(i)
+		f := a.Field(i)
+		if i >= b.NumField() {
+			if f.IsExported() {
+				return fmt.Errorf("%v has %s, which %v lacks", a, f.Name, b)
+			}
+			continue
+		}
+		g := b.Field(i)
 		if f.Name != g.Name || !f.IsExported() {
 			return fmt.Errorf("%v has %s where %v has %s; both must be the same exported field",
 				a, f.Name, b, g.Name)

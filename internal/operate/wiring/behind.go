@@ -10,18 +10,17 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/engine"
-	"github.com/shoalmq/shoal/internal/operate/consumers"
 	"github.com/shoalmq/shoal/internal/operate/inspect"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 )
 
-// A consumer in the program that is slow, or that has stopped without an error, reports nothing
+// A consumer in the application that is slow, or that has stopped without an error, reports nothing
 // itself. So the status names each whose messages have waited for metrics.StallTime, long before
 // its queue is full.
 
 // describeBacklogs adds a warning for each such consumer on this node.
-func (p *Program) describeBacklogs(w *inspect.Wiring) {
-	where := consumers.Where(p.b)
+func (p *Application) describeBacklogs(w *inspect.Wiring) {
+	where := onNode(p.b)
 	for _, q := range p.b.NamedQueues() {
 		if q.Open && q.OldestAge >= metrics.StallTime && !p.Consumers.Get(q.Name).Hangs() {
 			w.Warnings = append(w.Warnings, behind("the subscription "+q.Name+where, q.Messages, q.OldestAge))

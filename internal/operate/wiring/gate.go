@@ -6,17 +6,15 @@ import (
 	"slices"
 
 	"github.com/shoalmq/shoal/internal/broker/access"
-	"github.com/shoalmq/shoal/internal/broker/checks"
 	"github.com/shoalmq/shoal/internal/broker/inproc"
 	"github.com/shoalmq/shoal/internal/broker/membership"
-	"github.com/shoalmq/shoal/internal/operate/consumers"
 )
 
-// A node admits no client, and accepts no message of the program or of a bridge, until all that
+// A node admits no client, and accepts no message of the application or of a bridge, until all that
 // consumes on its behalf has subscribed. Each consumer has a hold on the node's inproc.Gate.
 
 // Hold is inproc.Gate.Add. It returns nil on a witness, where no consumer runs.
-func (p *Program) Hold(name, clientID string) *inproc.Hold {
+func (p *Application) Hold(name, clientID string) *inproc.Hold {
 	if p.cfg.IsWitness {
 		return nil
 	}
@@ -24,7 +22,7 @@ func (p *Program) Hold(name, clientID string) *inproc.Hold {
 }
 
 // AwaitReady returns when neither a service nor a consumer holds the clients back.
-func (p *Program) AwaitReady(ctx context.Context) error {
+func (p *Application) AwaitReady(ctx context.Context) error {
 	if err := p.Services.AwaitReady(ctx); err != nil {
 		return err
 	}
@@ -32,11 +30,11 @@ func (p *Program) AwaitReady(ctx context.Context) error {
 }
 
 // holdClients lets each authentication wait for the services, whose data it may need.
-func (p *Program) holdClients(a *access.Funcs) {
+func (p *Application) holdClients(a *access.Funcs) {
 	authenticate := a.Authenticate
 	a.Authenticate = func(ctx context.Context, c access.Credentials) (*access.Principal, error) {
 		if err := p.AwaitReady(ctx); err != nil {
-			return nil, checks.NotAsked(err)
+			return nil, access.NotAsked(err)
 		}
 		return authenticate(ctx, c)
 	}
@@ -47,14 +45,14 @@ func (p *Program) holdClients(a *access.Funcs) {
 	a.Begin = func(ctx context.Context, c access.Credentials, method string,
 	) (access.Exchange, error) {
 		if err := p.AwaitReady(ctx); err != nil {
-			return nil, checks.NotAsked(err)
+			return nil, access.NotAsked(err)
 		}
 		return begin(ctx, c, method)
 	}
 }
 
 // awaitConsumers implements engine.Config.AwaitSubscriptions.
-func (p *Program) awaitConsumers(ctx context.Context, publisher, topic string) error {
+func (p *Application) awaitConsumers(ctx context.Context, publisher, topic string) error {
 	if !p.gate.IsOpen() {
 		limited, cancel := context.WithTimeout(ctx, membership.LeaseWait)
 		defer cancel()
@@ -71,11 +69,11 @@ func (p *Program) awaitConsumers(ctx context.Context, publisher, topic string) e
 }
 
 // gateProblems describes the consumers that hold the clients back.
-func (p *Program) gateProblems() (list []string) {
+func (p *Application) gateProblems() (list []string) {
 	for name, err := range p.gate.Failures() {
-		problem := name + consumers.Where(p.b) + " has not subscribed yet, and holds the clients back"
+		problem := name + onNode(p.b) + " has not subscribed yet, so clients have to wait"
 		if err != nil && !errors.Is(err, context.Canceled) {
-			problem += ": " + consumers.ForStatus(p.b, err.Error())
+			problem += ": " + forStatus(p.b, err.Error())
 		}
 		list = append(list, problem)
 	}

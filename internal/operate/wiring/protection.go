@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/shoalmq/shoal/internal/broker/protected"
-	"github.com/shoalmq/shoal/internal/broker/sharerules"
+	"github.com/shoalmq/shoal/internal/broker/access"
+	"github.com/shoalmq/shoal/internal/broker/backpressure"
 )
 
 // A client whose queue refuses can hold up publishers. So the status warns of each name of
@@ -17,23 +17,23 @@ import (
 const maxProtectionWarnings = 10
 
 // protectionWarnings returns these warnings.
-func (p *Program) protectionWarnings() (warnings []string) {
+func (p *Application) protectionWarnings() (warnings []string) {
 	noWait, cancel := context.WithCancel(context.Background())
 	cancel()
 	names, _ := p.b.Refusing()
 	slices.Sort(names)
 	for _, name := range slices.Compact(names) {
-		if strings.HasPrefix(name, protected.ClientPrefix) && p.cfg.SessionsBelongToNobody() {
+		if strings.HasPrefix(name, backpressure.ClientPrefix) && p.cfg.SessionsBelongToNobody() {
 			warnings = append(warnings, fmt.Sprintf("%s has %q, but anybody may take that ClientID "+
 				"and hold up publishers: let clients log in, so that each session belongs to a user",
 				refusingSetting, name))
 		}
-		tenant, shareName, isGroup := protected.SplitGroup(name)
-		g := sharerules.Group{Tenant: tenant, ShareName: shareName}
-		if isGroup && sharerules.StateIn(noWait, p.cfg.Authorizer, g) == sharerules.NoRules {
+		tenant, shareName, isGroup := backpressure.SplitGroup(name)
+		g := access.Group{Tenant: tenant, ShareName: shareName}
+		if isGroup && access.GroupStateIn(noWait, p.cfg.Authorizer, g) == access.GroupNoRules {
 			warnings = append(warnings, fmt.Sprintf("%s has %q, but anybody may join that group and "+
 				"hold up publishers: give its members the access rule %q", refusingSetting, name,
-				"allow subscribe "+sharerules.Prefix+strings.ReplaceAll(shareName, "%", "%%")+"/#"))
+				"allow subscribe "+access.GroupPrefix+strings.ReplaceAll(shareName, "%", "%%")+"/#"))
 		}
 	}
 	return warnings[:min(len(warnings), maxProtectionWarnings)]

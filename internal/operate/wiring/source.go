@@ -5,9 +5,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/access"
-	"github.com/shoalmq/shoal/internal/broker/engine"
-	"github.com/shoalmq/shoal/internal/broker/recheck"
-	"github.com/shoalmq/shoal/internal/broker/tenancy"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/operate/inspect"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/packets"
@@ -16,7 +14,7 @@ import (
 // source implements inventory.Source, which has the documentation. Its errors are public ones.
 type source struct {
 	*inspect.Inspector
-	p *Program
+	p *Application
 }
 
 func (s source) Settings(ctx context.Context, node string) ([]inventory.Setting, error) {
@@ -41,18 +39,16 @@ func (s source) DeleteOwnSession(ctx context.Context, clientID string) error {
 
 func (s source) InvalidateHere() { s.p.b.Access().Epoch().Advance() }
 
-func (s source) AuthorizeDelayed(ctx context.Context, l recheck.Login, clientID, topic string,
+func (s source) AuthorizeDelayed(ctx context.Context, l access.StoredLogin, clientID, topic string,
 	qos packets.QoS, retain bool,
 ) error {
-	m := engine.Message{Publisher: clientID, TopicName: topic, QoS: qos, Retain: retain}
 	b := s.p.b
 	return s.p.cfg.PublicError(b.Access().AuthorizeDelayed(b.WithPublic(ctx), l, access.Request{
-		ClientID: m.Publisher, Action: access.ActionPublish, Topic: m.TopicName, QoS: m.QoS,
-		Retain: m.Retain,
+		ClientID: clientID, Action: access.ActionPublish, Topic: topic, QoS: qos, Retain: retain,
 	}))
 }
 
-func (s source) OnRevoke(fn func(context.Context, recheck.User) error) {
+func (s source) OnRevoke(fn func(context.Context, access.User) error) {
 	s.p.b.Access().Revocations().Observe(fn)
 }
 
@@ -99,4 +95,4 @@ func (s source) ChangeFilters(ctx context.Context, bridge string, add, remove []
 
 func (s source) CheckProtection() []string { return s.p.protectionWarnings() }
 
-func (s source) Tenancy() *tenancy.Limiter { return s.p.b.Tenants() }
+func (s source) Tenancy() *limits.Tenants { return s.p.b.Tenants() }

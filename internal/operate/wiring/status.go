@@ -8,12 +8,9 @@ import (
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/broker/engine"
-	"github.com/shoalmq/shoal/internal/broker/ownqueue"
-	"github.com/shoalmq/shoal/internal/broker/streamname"
-	"github.com/shoalmq/shoal/internal/operate/bridges"
-	"github.com/shoalmq/shoal/internal/operate/consumers"
 	"github.com/shoalmq/shoal/internal/operate/inspect"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
+	"github.com/shoalmq/shoal/internal/state/naming"
 )
 
 const (
@@ -21,12 +18,12 @@ const (
 	droppingSetting = "WithDropWhenFull (limits.drop-when-full)"
 )
 
-// describe describes the Program for the status.
-func (p *Program) describe() inspect.Wiring {
+// describe describes the Application for the status.
+func (p *Application) describe() inspect.Wiring {
 	w := inspect.Wiring{
-		Problems: p.Services.Problems(), Services: p.Services.Declared(),
+		Problems: p.Services.Problems(), Services: p.Services.declaredNames(),
 		Filters: make(map[string][]string), Passing: make(map[string][]string),
-		Readers: make(map[string]streamname.Filter), Settings: maps.Clone(p.cfg.Settings),
+		Readers: make(map[string]naming.StreamFilter), Settings: maps.Clone(p.cfg.Settings),
 	}
 	refusing, dropping := p.b.Refusing()
 	w.Settings[refusingSetting] = describeNames(refusing)
@@ -35,19 +32,19 @@ func (p *Program) describe() inspect.Wiring {
 	w.Warnings = append(w.Warnings, p.protectionWarnings()...)
 	p.Consumers.Describe(&w)
 	p.describeBacklogs(&w)
-	p.Subscriptions.describe(&w, consumers.Where(p.b))
+	p.Subscriptions.describe(&w, onNode(p.b))
 	p.describeExtensions(&w)
 	w.Problems = append(w.Problems, p.gateProblems()...)
 	w.Warnings = append(w.Warnings, p.cfg.StoreWarnings()...)
 	for _, name := range p.cfg.Handlers {
 		w.Others = append(w.Others, "the publish handler "+name)
 	}
-	p.Bridges.AddTo(&w)
+	p.Bridges.addTo(&w)
 	return w
 }
 
 // describeDeclared adds the consumers of shoal.WithSubscription.
-func (p *Program) describeDeclared(w *inspect.Wiring) {
+func (p *Application) describeDeclared(w *inspect.Wiring) {
 	limits := p.b.Limits()
 	for _, c := range p.cfg.Consumers {
 		name := "the subscription " + c.Name
@@ -61,7 +58,7 @@ func (p *Program) describeDeclared(w *inspect.Wiring) {
 	}
 }
 
-func (p *Program) describeExtensions(w *inspect.Wiring) {
+func (p *Application) describeExtensions(w *inspect.Wiring) {
 	for _, x := range p.extensions {
 		settings, warnings := x.Wiring(p.cfg.RemedyForNoStore())
 		maps.Copy(w.Settings, settings)
@@ -76,20 +73,20 @@ func describeNames(names []string) string {
 }
 
 // describeBridges describes the bridges, and all others with dead letters on this node.
-func (p *Program) describeBridges() []inventory.Bridge {
-	return slices.Concat(p.Bridges.Describe(), p.Consumers.AsBridges(), p.leftLetters())
+func (p *Application) describeBridges() []inventory.Bridge {
+	return slices.Concat(p.Bridges.Describe(), p.Consumers.asBridges(), p.leftLetters())
 }
 
 // leftLetters implements inventory.Source.LeftLetters.
-func (p *Program) leftLetters() (list []inventory.Bridge) {
-	p.b.Sessions().From(ownqueue.DeadLettersPrefix, func(s *engine.Session) bool {
-		name, hasLetters := strings.CutPrefix(s.ClientID(), ownqueue.DeadLettersPrefix)
+func (p *Application) leftLetters() (list []inventory.Bridge) {
+	p.b.Sessions().From(naming.DeadLettersPrefix, func(s *engine.Session) bool {
+		name, hasLetters := strings.CutPrefix(s.ClientID(), naming.DeadLettersPrefix)
 		if !hasLetters || p.KeepsDeadLetters(name) {
 			return hasLetters
 		}
 		if n, bytes := p.b.QueueSize(s.ClientID()); n > 0 {
 			list = append(list, inventory.Bridge{
-				Name: name, State: string(bridges.Stopped), DeadLetters: n, DeadLetterBytes: bytes,
+				Name: name, State: string(BridgeStopped), DeadLetters: n, DeadLetterBytes: bytes,
 			})
 		}
 		return true

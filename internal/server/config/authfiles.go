@@ -75,7 +75,7 @@ type AuthHTTP struct {
 	AuthURL     string `key:"auth-url" empty:"literal" is:"name" doc:"URL for logins; the response 1 accepts the client"`
 	ACLURL      string `key:"acl-url" empty:"literal" is:"name" doc:"URL for rules; the response is an object with topic filters and access numbers"`
 	ReviewURL   string `key:"review-url" empty:"refused" is:"name" doc:"URL that is asked every auth.recheck whether a connected client may stay, without its password; the response 1 means yes"`
-	ExistsURL   string `key:"exists-url" empty:"allowed" is:"name" doc:"URL that is asked whether a user exists, when another user has the client ID of its session; the response 0 ends the session"`
+	ExistsURL   string `key:"exists-url" empty:"allowed" is:"name" doc:"URL that is asked whether the owner of a session still exists, when another user connects with its client ID; the response 0 ends the session"`
 }
 
 var deadAuthKeys = map[string]string{
@@ -156,7 +156,7 @@ func (f *AuthRedis) validate(v *validator) {
 	v.secret("redis-options.password", &o.Password, "redis-options.password-file", o.PasswordFile)
 }
 
-// passwordHash checks the keys password-hash and hash-key, which begin with prefix.
+// passwordHash checks the keys password-hash and hash-key, which start with prefix.
 func (v *validator) passwordHash(prefix string, hash int, key string) {
 	const firstHMAC = 6
 	v.oneOf(prefix+"password-hash", hash, 0, 8)
@@ -183,14 +183,14 @@ func (f *AuthSQL) validate(v *validator) {
 	}
 }
 
-// IsSocket reports whether Host is the path of a Unix socket, or for PostgreSQL of its directory.
-func (d *SQLSource) IsSocket() bool { return strings.HasPrefix(d.Host, "/") }
+// isSocket reports whether Host is the path of a Unix socket, or for PostgreSQL of its directory.
+func (d *SQLSource) isSocket() bool { return strings.HasPrefix(d.Host, "/") }
 
 var charsets = regexp.MustCompile(`^[a-z0-9,]*$`)
 
 func (d *SQLSource) validate(v *validator) {
 	v.oneOf("dsn.port", d.Port, 0, 65535)
-	if !d.IsSocket() && v.hostPort("dsn.host", d.Host, "db.example.org") {
+	if !d.isSocket() && v.hostPort("dsn.host", d.Host, "db.example.org") {
 		host, port, _ := splitAddress(d.Host)
 		if port != 0 && d.Port != 0 && port != d.Port {
 			v.bad("dsn.host", "it has another port than %s; remove one", v.givenBy("dsn.port"))

@@ -39,7 +39,7 @@ func EchoesAgain(first, second []BridgeTopic) bool {
 // getsEchoes reports whether the other broker cannot know that it must send no message back.
 func (m *MQTTBridge) getsEchoes() bool { return m.Version == "3.1.1" && !m.TryPrivate }
 
-// circulatingBridges refuses bridges that could pass a message to each other for ever.
+// circulatingBridges refuses bridges that could pass a message to each other forever.
 func (v *validator) circulatingBridges() {
 	var earlier []Named
 	for _, n := range v.l.Bridges {
@@ -51,7 +51,7 @@ func (v *validator) circulatingBridges() {
 			other, _ := e.Settings.(*MQTTBridge)
 			if EchoesAgain(m.Topics, other.Topics) || EchoesAgain(other.Topics, m.Topics) {
 				v.bad("bridges."+n.Name, "it and the bridge %s both get their messages back, "+
-					"and could pass them to each other for ever; set version to 5 or try-private "+
+					"and could pass them to each other forever; set version to 5 or try-private "+
 					"for one of them, or give them different values of local-prefix", e.Name)
 			}
 		}

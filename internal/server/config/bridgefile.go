@@ -72,7 +72,7 @@ type KafkaIn struct {
 	Topic     string   `key:"topic" empty:"literal" is:"template" doc:"topic in MQTT, which may contain ${topic}, ${key} and ${header:NAME}"`
 	QoS       int      `key:"qos" empty:"allowed" doc:"QoS of the messages: 1 or 2 (default 1)"`
 	Retain    bool     `key:"retain" empty:"allowed" doc:"publish the messages as retained ones"`
-	FromStart bool     `key:"from-start" empty:"allowed" doc:"let a new consumer group begin with the oldest record"`
+	FromStart bool     `key:"from-start" empty:"allowed" doc:"let a new consumer group start with the oldest record"`
 }
 
 // Bridge reads the file bridge-path. It returns a *BridgeKafka or a *BridgeWebhook, or nil if there
@@ -137,7 +137,7 @@ func (k *KafkaOptions) validate(v *validator) {
 	}
 }
 
-// validate checks the keys, which begin with o.
+// validate checks the keys, which start with o.
 func (k *KafkaClient) validate(v *validator, o string) {
 	k.Brokers = strings.Fields(strings.ReplaceAll(strings.Join(k.Brokers, " "), ",", " "))
 	if len(k.Brokers) == 0 {

@@ -20,10 +20,11 @@ type PostgresBridge struct {
 	DeadLetterTopic string           `key:"dead-letter-topic" empty:"allowed" doc:"topic for messages that cannot become a row (default: $dead-letter/bridge/NAME)"`
 
 	Batch       int           `key:"batch" empty:"allowed" default:"2000" doc:"maximum number of rows in a transaction"`
-	BatchBytes  int           `key:"batch-bytes" empty:"allowed" default:"4194304" is:"bytes" doc:"size of the payloads in bytes at which a transaction takes no more"`
+	BatchBytes  int           `key:"batch-bytes" empty:"allowed" default:"4194304" is:"bytes" doc:"size of the payloads in bytes at which a transaction is full"`
 	Linger      time.Duration `key:"linger" empty:"allowed" default:"20ms" doc:"how long a batch waits for more messages"`
-	QueuedBytes int           `key:"queued-bytes" empty:"allowed" default:"1073741824" is:"bytes" doc:"size in bytes up to which messages wait for the database, unless limits.queued-bytes is larger"`
+	QueuedBytes int           `key:"queued-bytes" empty:"allowed" default:"1073741824" is:"bytes" doc:"capacity in bytes of the queue for the database; limits.queued-bytes applies instead if it is larger"`
 	Timeout     time.Duration `key:"timeout" empty:"allowed" default:"30s" doc:"maximum duration of a transaction"`
+	DedupWindow time.Duration `key:"dedup-window" empty:"allowed" default:"192h" doc:"how long the IDs of written messages are kept, so that a duplicate does not become a second row"`
 
 	ClientTLS
 }

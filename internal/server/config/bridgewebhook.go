@@ -13,12 +13,12 @@ type BridgeWebhook struct {
 	RequestHeaders
 
 	Filters         []string `key:"filters" empty:"literal" doc:"topic filters of the messages that are sent"`
-	AllTenants      bool     `key:"all-tenants" empty:"allowed" doc:"apply filters and delivery-filters within each tenant too; the topics then begin with $shoal/tenant/NAME/"`
+	AllTenants      bool     `key:"all-tenants" empty:"allowed" doc:"apply filters and delivery-filters within each tenant too; the topics then start with $shoal/tenant/NAME/"`
 	QoS             int      `key:"qos" empty:"allowed" default:"1" doc:"maximum QoS of the messages, 1 or 2"`
 	Events          []string `key:"events" empty:"allowed" is:"word" doc:"events that are sent: connected, disconnected, subscribed, unsubscribed, session-ended; to know who is online, use presence (default: none)"`
 	EventFilters    []string `key:"event-filters" empty:"refused" doc:"filters for the subscriptions whose events are sent (default: all)"`
 	DeliveryFilters []string `key:"delivery-filters" empty:"literal" doc:"topic filters of the messages for which the events acknowledged and dropped are sent (default: none)"`
-	Spread          bool     `key:"spread" empty:"allowed" doc:"let all nodes send; the order is then kept per node"`
+	Spread          bool     `key:"spread" empty:"allowed" doc:"send from all nodes instead of one; the order is then kept only for each node"`
 
 	Body        string `key:"body" empty:"allowed" is:"word" doc:"json (a batch of documents), lines (the payloads of a batch, one on each line) or payload (one in each request); with this key, a bridge that only message rules feed needs no filters (default: json)"`
 	ContentType string `key:"content-type" empty:"allowed" doc:"Content-Type of the requests (default: application/json, and text/plain for lines)"`
@@ -27,8 +27,8 @@ type BridgeWebhook struct {
 	BatchBytes   int           `key:"batch-bytes" empty:"allowed" default:"1048576" is:"bytes" doc:"maximum size of the payloads in a request in bytes"`
 	Linger       time.Duration `key:"linger" empty:"allowed" default:"0s" doc:"how long a batch waits for more messages"`
 	Timeout      time.Duration `key:"timeout" empty:"allowed" default:"10s" doc:"maximum duration of a request"`
-	RetryFirst   time.Duration `key:"retry-first" empty:"allowed" default:"500ms" doc:"pause before a failed request is sent again; it doubles with each attempt"`
-	RetryLongest time.Duration `key:"retry-longest" empty:"allowed" default:"30s" doc:"longest pause between two attempts"`
+	RetryFirst   time.Duration `key:"retry-first" empty:"allowed" default:"500ms" doc:"delay before a failed request is retried; it doubles with each attempt"`
+	RetryLongest time.Duration `key:"retry-longest" empty:"allowed" default:"30s" doc:"longest delay between two attempts"`
 
 	ClientTLS
 }

@@ -12,7 +12,7 @@ import (
 
 // ClientTLS has the TLS settings of a connection that the program opens.
 type ClientTLS struct {
-	TLSCA   string `key:"tls-ca" empty:"refused" is:"path" doc:"certificates of the authorities that sign the server's certificate (default: those of the system)"`
+	TLSCA   string `key:"tls-ca" empty:"refused" is:"path" doc:"certificates of the authorities that sign the server's certificate (default: the system's trusted authorities)"`
 	TLSCert string `key:"tls-cert" empty:"literal" is:"path" doc:"client certificate for the server"`
 	TLSKey  string `key:"tls-key" empty:"literal" is:"path" doc:"key of the certificate"`
 }

@@ -6,8 +6,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/shoalmq/shoal/internal/base/clustername"
-	"github.com/shoalmq/shoal/internal/base/secrets"
+	"github.com/shoalmq/shoal/internal/base/clusterapi"
 )
 
 // If the raft port and the gRPC port are not set, they are derived from the gossip port. Several
@@ -17,41 +16,25 @@ const (
 	grpcAboveGossip = 10000
 )
 
-// IsNode reports whether there is a file, or a setting that only makes sense for a single node.
-// Without one, the cluster program starts its demonstration with three nodes.
-func (l *Loaded) IsNode() bool {
-	if l.File != "" {
-		return true
-	}
-	for path := range l.origins {
-		switch path {
-		case "data-dir", "log.level", "log.zerolog-level", "log.format", "drain-timeout":
-		default:
-			return true
-		}
-	}
-	return false
-}
-
 const (
 	noStoragePath = "the data of a node is in cluster.raft-dir"
 	noAcceptLoss  = "a node copies damaged data from the other nodes"
 )
 
-// chooseKind decides whether a program with Either is a node. Any key of a node makes it one, so
+// chooseKind decides whether the server is a node. Any key of a node makes it one, so
 // that a node whose name was forgotten is refused, and does not serve clients alone.
 func (l *Loaded) chooseKind() {
-	l.Program.Cluster = l.Leave
+	l.IsNode = l.Leave
 	for path := range l.origins {
 		if strings.HasPrefix(path, "cluster.") {
-			l.Program.Cluster = true
+			l.IsNode = true
 		}
 	}
-	if l.Program.Cluster && l.Given("storage-path") {
+	if l.IsNode && l.Given("storage-path") {
 		l.Dead = append(l.Dead, DeadKey{"storage-path", l.origins["storage-path"], noStoragePath})
 		l.StoragePath = ""
 	}
-	if l.AcceptLoss {
+	if l.IsNode && l.AcceptLoss {
 		l.Dead = append(l.Dead, DeadKey{"accept-loss", l.origins["accept-loss"], noAcceptLoss})
 		l.AcceptLoss = false
 	}
@@ -73,7 +56,7 @@ func (v *validator) cluster() {
 			"%q: use at most 64 letters, digits, '-', '_' and '.', because a directory gets this name",
 			c.NodeName)
 	}
-	if err := clustername.Check(c.Name); err != nil {
+	if err := clusterapi.CheckName(c.Name); err != nil {
 		v.bad("cluster.name", "%v", err)
 	}
 	if c.Name != "" && l.Storage != "redis" && !c.Witness {
@@ -126,7 +109,7 @@ func (v *validator) disposable() {
 		v.bad("cluster.disposable", "the replicas keep their data in Redis: add -storage redis://HOST:6379")
 	}
 	if v.l.Restore != "" {
-		v.bad("restore", "each start of a disposable replica would restore the backup; use shoalctl restore")
+		v.bad("restore", "each start of a stateless replica would restore the backup; use shoalctl restore")
 	}
 	for _, k := range []struct {
 		key string
@@ -140,7 +123,7 @@ func (v *validator) disposable() {
 		{"cluster.witness", c.Witness},
 	} {
 		if k.set {
-			v.bad(k.key, "a disposable replica has its data and finds its cluster in Redis: "+
+			v.bad(k.key, "a stateless replica has its data and finds its cluster in Redis: "+
 				"remove this setting, or cluster.disposable")
 		}
 	}
@@ -164,11 +147,11 @@ func (v *validator) clusterSecret() {
 		}
 		return
 	}
-	list := secrets.Split(c.Secret)
-	if err := secrets.Check(list); err != nil {
+	list := clusterapi.SplitSecrets(c.Secret)
+	if err := clusterapi.CheckSecret(list); err != nil {
 		v.bad(key, "%v", err)
 	}
-	if !secrets.AreNone(list) && (c.TLS != (NodeTLS{}) || c.GossipKeyFile != "") {
+	if !clusterapi.HasNoSecret(list) && (c.TLS != (NodeTLS{}) || c.GossipKeyFile != "") {
 		v.bad(key, "a secret replaces cluster.tls and cluster.gossip-key-file; set either it or those")
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/broker/protected"
+	"github.com/shoalmq/shoal/internal/broker/backpressure"
 )
 
 // This file translates comqtt's keys, and the files that they name, into named sources and
@@ -57,8 +57,8 @@ func (v *validator) storage() {
 	l.Storage = "redis"
 }
 
-// StorageGiven reports whether the kind of store was chosen by its name or its number.
-func (l *Loaded) StorageGiven() bool { return l.Given("storage") || l.Given("storage-way") }
+// storageGiven reports whether the kind of store was chosen by its name or its number.
+func (l *Loaded) storageGiven() bool { return l.Given("storage") || l.Given("storage-way") }
 
 // isSource reports whether the section auth has users or rules.
 func (a *Auth) isSource() bool { return !a.AcceptsAll() || a.ACLFile != "" }
@@ -109,12 +109,12 @@ func (v *validator) refusingBridges() {
 	}
 	const noBridge = "there is no bridge %q; write a name that is below bridges, or shoal.rules"
 	for _, name := range l.Limits.RefuseWhenFull {
-		if protected.Is(name) {
-			if err := protected.Check(name); err != nil {
+		if backpressure.IsName(name) {
+			if err := backpressure.CheckName(name); err != nil {
 				v.bad("limits.refuse-when-full", "%q: %v", name, err)
 			}
 		} else if !isBridge(name) {
-			v.bad("limits.refuse-when-full", noBridge+"; %s", name, protected.Usage)
+			v.bad("limits.refuse-when-full", noBridge+"; %s", name, backpressure.NameUsage)
 		}
 	}
 	for _, name := range l.Limits.DropWhenFull {
@@ -222,7 +222,7 @@ func (f *AuthSQL) inWords(a *Auth) Settings {
 			Scheme: scheme, User: url.UserPassword(d.LoginName, d.LoginPassword),
 			Path: "/" + d.Schema, RawQuery: query.Encode(),
 		}
-		if !d.IsSocket() {
+		if !d.isSocket() {
 			u.Host = net.JoinHostPort(d.Host, port)
 		}
 		return u.String()
@@ -234,14 +234,14 @@ func (f *AuthSQL) inWords(a *Auth) Settings {
 	}
 	if a.Datasource == DatasourceMySQL {
 		set("charset", d.Charset, d.Charset != "")
-		set("socket", d.Host, d.IsSocket())
+		set("socket", d.Host, d.isSocket())
 		s.URL = address("mysql", strconv.Itoa(cmp.Or(d.Port, 3306)))
 		return &MySQLSource{s}
 	}
 	port := strconv.Itoa(cmp.Or(d.Port, 5432))
 	set("sslmode", d.SSLMode, d.SSLMode != "")
-	set("host", d.Host, d.IsSocket())
-	set("port", port, d.IsSocket())
+	set("host", d.Host, d.isSocket())
+	set("port", port, d.isSocket())
 	s.URL = address("postgres", port)
 	return &PostgresSource{s}
 }

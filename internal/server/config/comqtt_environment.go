@@ -48,8 +48,6 @@ func (l *Loaded) readComqttEnvironment(env map[string]string) error {
 			l.Dead = append(l.Dead, DeadKey{name, "the environment", dead[name]})
 		case !isKey:
 			warn(belongsToNoKey(name, slices.Collect(maps.Keys(keys))))
-		case !l.Program.has(key.only):
-			warn("has no effect in this program")
 		case l.File == "":
 			warn("has no effect without a file, as in comqtt; use " + variable(key.path))
 		case key.value.Kind() == reflect.Slice:

@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/shoalmq/shoal/internal/base/secrets"
+	"github.com/shoalmq/shoal/internal/base/clusterapi"
 	"github.com/shoalmq/shoal/internal/server/config"
 )
 
@@ -25,12 +25,12 @@ func comqtt(t *testing.T) string {
 func TestComqttFiles(t *testing.T) {
 	dir := comqtt(t)
 	for _, tc := range []struct {
-		file    string
-		program config.Program
-		args    []string
-		check   func(t *testing.T, l *config.Loaded)
+		file   string
+		isNode bool
+		args   []string
+		check  func(t *testing.T, l *config.Loaded)
 	}{
-		{"single.yml", single, nil, func(t *testing.T, l *config.Loaded) {
+		{"single.yml", false, nil, func(t *testing.T, l *config.Loaded) {
 			require.Equal(t, 1, l.StorageWay)
 			require.Equal(t, filepath.Join(dir, "comqtt.db"), l.StoragePath)
 			require.Equal(t, ":1883", l.MQTT.TCP)
@@ -39,7 +39,7 @@ func TestComqttFiles(t *testing.T) {
 			require.Equal(t, 10, l.Log.MaxBackups)
 			require.Empty(t, l.MQTT.QUIC, "quic is listened on only when asked")
 		}},
-		{"node1.yml", node, nil, func(t *testing.T, l *config.Loaded) {
+		{"node1.yml", true, nil, func(t *testing.T, l *config.Loaded) {
 			require.Equal(t, "c01", l.Cluster.NodeName)
 			require.True(t, l.Cluster.RaftBootstrap)
 			require.Equal(t, []string{"127.0.0.1:7946"}, l.Cluster.Members)
@@ -47,14 +47,14 @@ func TestComqttFiles(t *testing.T) {
 			require.Equal(t, 3, l.StorageWay)
 			require.Equal(t, "comqtt", l.Redis.Prefix)
 		}},
-		{"node2.yml", node, nil, func(t *testing.T, l *config.Loaded) {
+		{"node2.yml", true, nil, func(t *testing.T, l *config.Loaded) {
 			require.Equal(t, 7947, l.Cluster.BindPort)
 			require.Equal(t, 17947, l.Cluster.GRPCPort)
 		}},
-		{"node3.yml", node, nil, func(t *testing.T, l *config.Loaded) {
+		{"node3.yml", true, nil, func(t *testing.T, l *config.Loaded) {
 			require.Equal(t, ":1887", l.MQTT.TCP)
 		}},
-		{"docker-n1.yml", node, nil, func(t *testing.T, l *config.Loaded) {
+		{"docker-n1.yml", true, nil, func(t *testing.T, l *config.Loaded) {
 			require.Equal(t, "0.0.0.0", l.Cluster.BindAddr)
 			require.Equal(t, 17946, l.Cluster.GRPCPort, "not in the file")
 			require.Equal(t, 2, l.MQTT.Options.Capabilities.MaximumQoS, "not in the file")
@@ -63,13 +63,13 @@ func TestComqttFiles(t *testing.T) {
 			require.NoError(t, err)
 			require.Equal(t, slog.LevelDebug, level)
 		}},
-		{"docker-n2.yml", node, nil, func(t *testing.T, l *config.Loaded) {
+		{"docker-n2.yml", true, nil, func(t *testing.T, l *config.Loaded) {
 			require.Equal(t, "comqtt2", l.Cluster.NodeName)
 		}},
-		{"docker-n3.yml", node, nil, func(t *testing.T, l *config.Loaded) {
+		{"docker-n3.yml", true, nil, func(t *testing.T, l *config.Loaded) {
 			require.False(t, l.Cluster.RaftBootstrap)
 		}},
-		{"conf.yml", node, nil, func(t *testing.T, l *config.Loaded) {
+		{"conf.yml", true, nil, func(t *testing.T, l *config.Loaded) {
 			require.Equal(t, ":2000", l.MQTT.QUIC)
 			require.Equal(t, 18946, l.Cluster.GRPCPort)
 		}},
@@ -84,10 +84,11 @@ func TestComqttFiles(t *testing.T) {
 			}
 			var environ []string
 			if strings.HasPrefix(tc.file, "docker-") { // docs/migrating.md names these
-				environ = []string{"SHOAL_CLUSTER_SECRET=" + secrets.New(), "SHOAL_AUTH_ALLOW_ANONYMOUS=true"}
+				environ = []string{"SHOAL_CLUSTER_SECRET=" + clusterapi.NewSecret(), "SHOAL_AUTH_ALLOW_ANONYMOUS=true"}
 			}
-			l := load(t, tc.program, append(tc.args, "-conf", filepath.Join(dir, tc.file)), environ...)
+			l := load(t, append(tc.args, "-conf", filepath.Join(dir, tc.file)), environ...)
 			require.False(t, l.IsLocalOnly(nil), "comqtt admits clients from other machines")
+			require.Equal(t, tc.isNode, l.IsNode)
 			tc.check(t, l)
 		})
 	}
@@ -115,7 +116,7 @@ func TestDatasources(t *testing.T) {
 	} {
 		t.Run(datasource, func(t *testing.T) {
 			number, name, _ := strings.Cut(datasource, " ")
-			l := load(t, single, []string{
+			l := load(t, []string{
 				"-auth-way", "1", "-auth-ds", number, "-auth-path",
 				filepath.Join(dir, name),
 			})
@@ -124,7 +125,7 @@ func TestDatasources(t *testing.T) {
 			want(t, f)
 		})
 	}
-	l := load(t, single, []string{"-conf", file(t, "bridge-way: 1\nbridge-path: "+filepath.Join(dir,
+	l := load(t, []string{"-conf", file(t, "bridge-way: 1\nbridge-path: "+filepath.Join(dir,
 		"bridge-kafka.yml"))})
 	bridge := func(l *config.Loaded) (*config.BridgeKafka, error) {
 		f, err := l.Bridge()
@@ -135,7 +136,7 @@ func TestDatasources(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, []string{"testtopic/3"}, k.Rules.Topics)
 	path := file(t, "kafka-options: {required-acks: -1, topic: t}")
-	l = load(t, single, []string{"-conf", file(t, "bridge-way: 1\nbridge-path: "+path)})
+	l = load(t, []string{"-conf", file(t, "bridge-way: 1\nbridge-path: "+path)})
 	k, err = bridge(l)
 	require.NoError(t, err)
 	require.Equal(t, -1, k.Kafka.RequiredAcks)
@@ -160,8 +161,7 @@ func TestDatasources(t *testing.T) {
 }
 
 func TestDeadKeysAreNamed(t *testing.T) {
-	l := load(t, single, []string{"-conf", file(t, `
-cluster: {node-name: x, whatever: 1}
+	l := load(t, []string{"-conf", file(t, `
 auth-way: 0
 mqtt: {options: {inline-client: true, capabilities: {compatibilities: {obscure-not-authorized: true}}}}
 log: {sampler: {burst: 1}}
@@ -173,7 +173,7 @@ log: {sampler: {burst: 1}}
 		require.Contains(t, d.Where, "shoal.yml:")
 	}
 	require.ElementsMatch(t, []string{
-		"cluster", "mqtt.options.inline-client",
+		"mqtt.options.inline-client",
 		"mqtt.options.capabilities.compatibilities.obscure-not-authorized", "log.sampler",
 	}, keys)
 }
@@ -196,18 +196,18 @@ func TestOlderLevels(t *testing.T) {
 		if tc.text != "" {
 			args = append(args, "-conf", file(t, tc.text))
 		}
-		level, err := load(t, single, args).LogLevel()
+		level, err := load(t, args).LogLevel()
 		require.NoError(t, err)
 		require.Equal(t, tc.want, level, tc)
 	}
-	level, err := load(t, single, []string{"-log-enable=false"}).LogLevel()
+	level, err := load(t, []string{"-log-enable=false"}).LogLevel()
 	require.NoError(t, err)
 	require.Greater(t, level, slog.LevelError)
 }
 
 func TestVariablesOfComqttOverrideTheFile(t *testing.T) {
 	conf := []string{"-conf", file(t, "cluster: {node-name: a}\nmqtt: {tcp: ':1', ws: ':2'}\nredis: {options: {password: old}}\n")}
-	l := load(t, node, conf, "COMQTT_MQTT_TCP=:3", "COMQTT_MQTT_WS=", "COMQTT_REDIS_OPTIONS_PASSWORD=",
+	l := load(t, conf, "COMQTT_MQTT_TCP=:3", "COMQTT_MQTT_WS=", "COMQTT_REDIS_OPTIONS_PASSWORD=",
 		"COMQTT_CLUSTER_BIND_ADDR=127.0.0.2", "COMQTT_CLUSTER_RAFT_BOOTSTRAP=true", "COMQTT_STORAGE_WAY=3",
 		"COMQTT_REDIS_OPTIONS_ADDR=127.0.0.1:7", "COMQTT_CLUSTER_QUEUE_DEPTH=5")
 	require.Equal(t, ":3", l.MQTT.TCP)
@@ -220,26 +220,26 @@ func TestVariablesOfComqttOverrideTheFile(t *testing.T) {
 	require.Len(t, l.Dead, 1)
 	require.Equal(t, "COMQTT_CLUSTER_QUEUE_DEPTH", l.Dead[0].Key)
 
-	require.Equal(t, ":4", load(t, single, conf, "COMQTT_MQTT_TCP=:3", "SHOAL_MQTT_TCP=:4").MQTT.TCP)
-	require.Equal(t, ":5", load(t, single, append(conf, "-tcp=:5"), "COMQTT_MQTT_TCP=:3").MQTT.TCP)
+	require.Equal(t, ":4", load(t, conf, "COMQTT_MQTT_TCP=:3", "SHOAL_MQTT_TCP=:4").MQTT.TCP)
+	require.Equal(t, ":5", load(t, append(conf, "-tcp=:5"), "COMQTT_MQTT_TCP=:3").MQTT.TCP)
 
-	_, err := config.Load(node, conf, []string{"COMQTT_CLUSTER_BIND_PORT=x"}, nil)
+	_, err := config.Load(conf, []string{"COMQTT_CLUSTER_BIND_PORT=x"}, nil)
 	require.ErrorContains(t, err, "COMQTT_CLUSTER_BIND_PORT")
-	_, err = config.Load(single, conf, []string{"COMQTT_AUTH_WAY="}, nil)
+	_, err = config.Load(conf, []string{"COMQTT_AUTH_WAY="}, nil)
 	require.ErrorContains(t, err, "COMQTT_AUTH_WAY", "it would admit everybody")
 }
 
 func TestVariablesOfComqttAreNeverIgnoredSilently(t *testing.T) {
 	conf := []string{"-conf", file(t, "cluster: {node-name: a}\n")}
-	l := load(t, single, conf, "COMQTT_MQTT_TPC=:3")
+	l := load(t, conf, "COMQTT_MQTT_TPC=:3")
 	require.Contains(t, strings.Join(l.Notes, "\n"), "did you mean COMQTT_MQTT_TCP?")
-	l = load(t, single, nil, "COMQTT_MQTT_TCP=:3")
+	l = load(t, nil, "COMQTT_MQTT_TCP=:3")
 	require.Equal(t, ":1883", l.MQTT.TCP)
 	require.Contains(t, strings.Join(l.Notes, "\n"), "COMQTT_MQTT_TCP has no effect without a file")
 
 	// Kubernetes sets these for the Services comqtt and comqtt-cluster-raft.
-	l = load(t, node, conf, "COMQTT_PORT=tcp://10.0.0.1:1883", "COMQTT_SERVICE_HOST=10.0.0.1",
+	l = load(t, conf, "COMQTT_PORT=tcp://10.0.0.1:1883", "COMQTT_SERVICE_HOST=10.0.0.1",
 		"COMQTT_SERVICE_PORT=1883", "COMQTT_SERVICE_PORT_MQTT=1883", "COMQTT_PORT_1883_TCP_ADDR=10.0.0.1",
 		"COMQTT_CLUSTER_RAFT_PORT=tcp://10.0.0.2:8946")
-	require.Equal(t, load(t, node, conf).Notes, l.Notes)
+	require.Equal(t, load(t, conf).Notes, l.Notes)
 }

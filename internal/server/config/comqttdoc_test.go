@@ -115,20 +115,19 @@ func requireFlag(t *testing.T, f field) {
 	case value == "":
 		value = "localhost:1234"
 	}
-	p := Program{Name: "x", Cluster: f.flag != "quic"}
 	dir := t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "users"), nil, 0o600))
 	args := []string{"-auth-way=1", "-auth-ds=1", "-auth-path=" + filepath.Join(dir, "users")}
 	if f.flag == "auth-path" {
 		value = filepath.Join(dir, "users")
 	}
-	if p.Cluster && f.flag != "node-name" {
+	if f.flag != "quic" && f.flag != "node-name" {
 		args = append(args, "-node-name=c")
 	}
 	if f.flag == "node-name" {
 		value = "c"
 	}
-	l, err := Load(p, append(args, "-"+f.flag+"="+value), nil, io.Discard)
+	l, err := Load(append(args, "-"+f.flag+"="+value), nil, io.Discard)
 	require.NoError(t, err)
 	for _, leaf := range leaves(&l.Config) {
 		if leaf.path == f.path {

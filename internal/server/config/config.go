@@ -21,18 +21,18 @@ type Config struct {
 	Storage             string         `key:"storage" empty:"allowed" default:"disk" is:"word" doc:"where sessions and retained messages are stored: memory, disk, badger or redis; in a cluster, disk and badger mean the replicated log on disk"`
 	StorageWay          int            `key:"storage-way" empty:"allowed" flag:"storage-way" default:"1" comqtt:"where sessions and retained messages are stored: 0 in memory, 1 on disk (in a cluster the replicated log), 2 on disk (badger; in a cluster the same as 1), 3 in Redis"`
 	StoragePath         string         `key:"storage-path" empty:"allowed" flag:"storage-path" is:"dir" only:"single" doc:"directory of the store, for disk or badger (default DATA-DIR/mqtt.db or DATA-DIR/badger)"`
-	AcceptLoss          bool           `key:"accept-loss" empty:"allowed" flag:"accept-loss" only:"single" doc:"open a damaged store on the disk, although its last changes may be missing; copy its directory first, and set this for one start only"`
+	AcceptLoss          bool           `key:"accept-loss" empty:"allowed" flag:"accept-loss" only:"single" doc:"open a damaged store on the disk even though its last changes may be missing; copy its directory first, and set this for one start only"`
 	StorageURL          string         `key:"storage-url" empty:"allowed" flag:"storage" is:"url" doc:"URL of the Redis server, in the format of package storage/redis; it replaces redis.options and implies the storage redis; the flag also takes the name of a storage"`
 	StorageURLFile      string         `key:"storage-url-file" empty:"literal" is:"path" doc:"file with the URL, if that has a password"`
-	Restore             string         `key:"restore" empty:"allowed" flag:"restore" is:"path" doc:"backup that is restored into the empty broker at its first start, before the listeners open and the bridges connect; or the store of a single broker, whose data is added once"`
+	Restore             string         `key:"restore" empty:"allowed" flag:"restore" is:"path" doc:"backup to restore into the empty broker at its first start, before the listeners open and the bridges connect; this can also be the store of a single broker, whose data is imported once"`
 	Durability          string         `key:"durability" empty:"allowed" flag:"durability" is:"word" doc:"where a message for a persistent session must be stored before it is acknowledged: memory, quorum or fsync (default: fsync for nodes with sessions on their own disks, otherwise quorum)"`
-	WriteDelay          time.Duration  `key:"write-delay" empty:"allowed" default:"5s" doc:"how long a single broker collects changes that nobody waits for, such as retained messages of QoS 0, before it writes them; 0 writes them at once, and makes a node of a cluster with the durability quorum sync them after 50 ms instead of 250 ms"`
-	DrainTimeout        time.Duration  `key:"drain-timeout" empty:"allowed" flag:"drain-timeout" default:"20s" doc:"how long the program may take to stop"`
-	Leave               bool           `key:"leave" empty:"allowed" flag:"leave" only:"cluster" doc:"leave the cluster for good when the program stops"`
+	WriteDelay          time.Duration  `key:"write-delay" empty:"allowed" default:"5s" doc:"how long a single broker may delay writing changes that no client waits for, such as retained QoS 0 messages; 0 writes them immediately, and also makes a cluster node with the durability quorum sync them after 50 ms instead of 250 ms"`
+	DrainTimeout        time.Duration  `key:"drain-timeout" empty:"allowed" flag:"drain-timeout" default:"20s" doc:"how long the server may take to shut down gracefully"`
+	Leave               bool           `key:"leave" empty:"allowed" flag:"leave" only:"cluster" doc:"leave the cluster permanently when the server stops"`
 	SharedStrategy      string         `key:"shared-strategy" empty:"allowed" flag:"shared-strategy" default:"round-robin" is:"word" doc:"which member of a shared subscription gets a message: round-robin (in turn, in the whole cluster), local-first (in turn, among those on the node of the publisher if there are any), random, sticky (one active member, and the others stand by), by-client (the same member for each publisher) or least-loaded"`
 	BridgeWay           int            `key:"bridge-way" empty:"allowed" comqtt:"0 no bridge, 1 Kafka, 2 a webhook"`
 	BridgePath          string         `key:"bridge-path" empty:"allowed" is:"path" comqtt:"configuration file of the bridge"`
-	PprofEnable         bool           `key:"pprof-enable" empty:"allowed" flag:"pprof" doc:"serve profiles on 127.0.0.1:6060"`
+	PprofEnable         bool           `key:"pprof-enable" empty:"allowed" flag:"pprof" doc:"serve Go's pprof profiles on 127.0.0.1:6060"`
 	Dashboard           bool           `key:"dashboard-enable" empty:"allowed" default:"true" doc:"serve the dashboard on the info listener"`
 	DashboardCfg        DashboardUsers `key:"dashboard"`
 	Auth                Auth           `key:"auth" empty:"refused"`
@@ -47,6 +47,8 @@ type Config struct {
 	Streams             []Named        `key:"streams" doc:"up to 1000 histories of messages that clients can read later, by name; give all nodes the same"`
 	Tenants             Tenants        `key:"tenants"`
 	Presence            bool           `key:"presence" empty:"allowed" flag:"presence" doc:"publish to $presence/CLIENT whenever a client comes online or goes offline; set it on all nodes"`
+	Origin              Origin         `key:"origin"`
+	Sparkplug           Sparkplug      `key:"sparkplug"`
 	Rewrites            []TopicRewrite `key:"rewrites" doc:"up to 1000 rules that translate the topics of devices"`
 	Subscriptions       []AtConnect    `key:"subscriptions" doc:"up to 1000 subscriptions that the broker makes for clients when they connect"`
 	OpenTelemetry       OpenTelemetry  `key:"opentelemetry"`
@@ -74,7 +76,7 @@ type Auth struct {
 
 	PasswordFile   string `key:"password-file" empty:"refused" flag:"password-file" is:"path" doc:"password_file of mosquitto with the users of the source default"`
 	ACLFile        string `key:"acl-file" empty:"refused" flag:"acl-file" is:"path" doc:"acl_file of mosquitto with the access rules (default: clients may do everything); without password-file, clients may give any user name"`
-	AllowAnonymous bool   `key:"allow-anonymous" empty:"allowed" flag:"allow-anonymous" doc:"accept clients without a login: from all machines if there is no source of users, and beside the users of password-file"`
+	AllowAnonymous bool   `key:"allow-anonymous" empty:"allowed" flag:"allow-anonymous" doc:"accept clients without a login: from any machine if there is no source of users, or in addition to the users of password-file"`
 
 	StrictACLFile    bool `key:"strict-acl-file" empty:"refused" doc:"apply acl-file more strictly than mosquitto: refuse subscriptions that it does not allow completely, and lines that match nothing; let deny win over all lines"`
 	FilterOnDelivery bool `key:"filter-on-delivery" empty:"allowed" comqtt:"accept subscriptions that the rules of the datasource do not allow completely, and deliver only what they allow, as with acl-file"`
@@ -96,15 +98,15 @@ type Cluster struct {
 	RaftDir       string   `key:"raft-dir" empty:"allowed" flag:"raft-dir" is:"dir" doc:"directory of the replicated log (default DATA-DIR/NODE-NAME/raft)"`
 	RaftBootstrap bool     `key:"raft-bootstrap" empty:"allowed" flag:"raft-bootstrap" doc:"create a new cluster if there is none to join; set this on exactly one node"`
 	RaftExpect    int      `key:"raft-expect" empty:"allowed" flag:"raft-expect" doc:"instead of -raft-bootstrap: create a new cluster as soon as this number of nodes see each other; set the same number on all of them"`
-	RaftLogLevel  string   `key:"raft-log-level" empty:"allowed" flag:"raft-log-level" default:"error" is:"word" doc:"set this and the log level to debug to log the messages of raft and gossip"`
-	SnapshotBytes uint32   `key:"raft-snapshot-bytes" empty:"allowed" flag:"raft-snapshot-bytes" is:"bytes" doc:"growth of the replicated log in bytes after which, at the latest, the node takes a snapshot and deletes old entries; 0 means the default, 64 MiB"`
+	RaftLogLevel  string   `key:"raft-log-level" empty:"allowed" flag:"raft-log-level" default:"error" is:"word" doc:"set this and the log level to debug to see the messages of raft and gossip"`
+	SnapshotBytes uint32   `key:"raft-snapshot-bytes" empty:"allowed" flag:"raft-snapshot-bytes" is:"bytes" doc:"maximum number of bytes by which the replicated log grows before the node takes a snapshot and deletes old entries; 0 means the default, 64 MiB"`
 	GRPCEnable    bool     `key:"grpc-enable" empty:"allowed" flag:"grpc-enable" doc:"send the traffic of raft through the gRPC port as well; -raft-port is then not opened"`
 	GRPCPort      int      `key:"grpc-port" empty:"allowed" flag:"grpc-port" doc:"port for gRPC, with which the nodes send messages to each other (default: the gossip port + 10000, which is 17946)"`
 	Proxy         string   `key:"proxy" empty:"allowed" flag:"node-proxy" doc:"address of an HTTP proxy for the connections to other nodes; the UDP packets of gossip do not use it"`
-	Witness       bool     `key:"witness" empty:"allowed" flag:"witness" doc:"only vote and keep the replicated log, as the third node beside two servers; the settings for clients, bridges, message rules and Redis then have no effect"`
-	Disposable    bool     `key:"disposable" empty:"allowed" flag:"disposable" doc:"be one of many identical replicas without a disk or a fixed name, which find their cluster through Redis, and form it again after a lost majority"`
+	Witness       bool     `key:"witness" empty:"allowed" flag:"witness" doc:"run as a witness, the third node for two servers, which only votes and keeps the replicated log; the settings for clients, bridges, message rules and Redis then have no effect"`
+	Disposable    bool     `key:"disposable" empty:"allowed" flag:"disposable" doc:"run as a stateless replica without a disk or a fixed name; the replicas find their cluster through Redis, and form it again if they lose their majority"`
 	Voters        int      `key:"voters" empty:"allowed" default:"5" doc:"maximum number of nodes that vote in raft, an odd number"`
-	Secret        string   `key:"secret" empty:"refused" is:"secret" doc:"secret of all nodes, which encrypts and authenticates their traffic; shoalctl secret makes one. Of several, separated by white space, the first is used and all are accepted. It is required beyond loopback, unless there is cluster.tls; none leaves the cluster open"`
+	Secret        string   `key:"secret" empty:"refused" is:"secret" doc:"secret of all nodes, which encrypts and authenticates their traffic; shoalctl secret generates one. If there are several, separated by white space, the first is used and all are accepted. A secret is required unless the node listens only on loopback or has cluster.tls; none leaves the cluster unprotected"`
 	SecretFile    string   `key:"secret-file" empty:"refused" flag:"secret-file" is:"path" doc:"file with the secret of all nodes; SIGHUP reads it again"`
 	TLS           NodeTLS  `key:"tls" empty:"refused"`
 	GossipKeyFile string   `key:"gossip-key-file" empty:"refused" is:"path" doc:"file with the keys for gossip in base64, one on each line; the first one is used to encrypt, all to decrypt"`
@@ -140,8 +142,8 @@ type Info struct {
 	Token     string `key:"token" empty:"refused" is:"secret" doc:"token with the role read, for the header Authorization: Bearer; if it is set, requests from this machine need credentials too"`
 	TokenFile string `key:"token-file" empty:"refused" is:"path" doc:"file with the token"`
 
-	OperatorToken     string `key:"operator-token" empty:"literal" is:"secret" doc:"token with the role operate, of at least 16 characters (default: the program creates one in DATA-DIR/operator.token)"`
-	OperatorTokenFile string `key:"operator-token-file" empty:"allowed" flag:"operator-token-file" is:"path" doc:"file with the token that has the role operate (default: the program creates DATA-DIR/operator.token)"`
+	OperatorToken     string `key:"operator-token" empty:"literal" is:"secret" doc:"token with the role operate, of at least 16 characters (default: the server creates one in DATA-DIR/operator.token)"`
+	OperatorTokenFile string `key:"operator-token-file" empty:"allowed" flag:"operator-token-file" is:"path" doc:"file with the token that has the role operate (default: the server creates DATA-DIR/operator.token)"`
 	TokensFile        string `key:"tokens-file" empty:"allowed" flag:"tokens-file" is:"path" doc:"file with further tokens for the info listener; each line has a name, the role read or operate, and a token of at least 16 characters"`
 	Cert              string `key:"cert" empty:"refused" is:"path" doc:"certificate with which the info listener serves HTTPS instead of HTTP; it is loaded again when the file changes"`
 	Key               string `key:"key" empty:"refused" is:"path" doc:"key of the certificate"`
@@ -156,25 +158,25 @@ type TLS struct {
 	SNICerts     []string `key:"sni-certs" empty:"allowed" is:"path" doc:"additional certificates for other server names (SNI); each file has a certificate and its key"`
 	CRLs         []string `key:"crl" empty:"refused" is:"path" doc:"certificate revocation lists of the authorities in ca-cert; they are loaded again when a file changes"`
 	OCSP         string   `key:"ocsp" empty:"allowed" is:"path" doc:"OCSP response for server-cert in DER format, which is sent to clients; it is loaded again when the file changes"`
-	ZeroRTT      bool     `key:"zero-rtt" empty:"allowed" doc:"let QUIC clients that reconnect send data at once (0-RTT); an attacker can send a copy of this data again"`
+	ZeroRTT      bool     `key:"zero-rtt" empty:"allowed" doc:"let QUIC clients that reconnect send data at once (0-RTT); an attacker can replay this data"`
 
 	MinVersion   string   `key:"min-version" empty:"refused" is:"word" doc:"oldest version of TLS that clients may use: 1.0, 1.1, 1.2 or 1.3 (default 1.2)"`
 	MaxVersion   string   `key:"max-version" empty:"allowed" is:"word" doc:"newest version of TLS that clients may use; QUIC always has 1.3 (default 1.3)"`
 	CipherSuites []string `key:"cipher-suites" empty:"refused" doc:"cipher suites for TLS 1.2 and older, by the names of IANA or OpenSSL; the word default stands for those with ECDHE and AES or ChaCha20, except CBC with SHA-256"`
-	RecordSize   int      `key:"record-size" empty:"allowed" is:"bytes" doc:"maximum size of the data in a TLS record, from 64 to 16384 bytes, for devices with small buffers (default: what the client asks for, which 16384 ignores)"`
+	RecordSize   int      `key:"record-size" empty:"allowed" is:"bytes" doc:"maximum size of the data in a TLS record, from 64 to 16384 bytes, for devices with small buffers (default: what the client asks for; 16384 ignores the client's request)"`
 }
 
 // Listener is a listener for clients.
 type Listener struct {
 	Address         string   `key:"address" empty:"refused" doc:"URL: tcp://, tls://, ws://, wss://, unix:// or quic://"`
-	Sources         []string `key:"sources" empty:"refused" doc:"sources of users that are asked in this order; anonymous accepts all clients, or behind others those without a user name"`
-	Tenant          string   `key:"tenant" empty:"refused" doc:"tenant of all its clients; one whose user has another tenant is refused"`
-	MountPoint      string   `key:"mount-point" empty:"refused" doc:"prefix of all topics of the clients, which they do not see; access rules contain it"`
+	Sources         []string `key:"sources" empty:"refused" doc:"sources of users that are asked in this order; anonymous accepts all clients, or only those without a user name if it follows another source"`
+	Tenant          string   `key:"tenant" empty:"refused" doc:"tenant of all clients of the listener; a client whose user has another tenant is refused"`
+	MountPoint      string   `key:"mount-point" empty:"refused" doc:"prefix that is added to all topics of the listener's clients, without the clients seeing it; access rules must include it"`
 	UserAsClientID  bool     `key:"user-as-client-id" empty:"refused" doc:"replace the client ID by the user, and refuse clients without one"`
 	Connections     int      `key:"connections" empty:"refused" doc:"maximum number of connections; 0 means no limit"`
-	ServerReference string   `key:"server-reference" empty:"allowed" doc:"host:port at which clients reach this listener, for the MQTT 5 clients that other nodes send here from the same kind of listener (default: its port, with its host or that of cluster.server-reference); a change needs a restart"`
+	ServerReference string   `key:"server-reference" empty:"allowed" doc:"host:port at which clients reach this listener, to which other nodes redirect MQTT 5 clients from the same kind of listener (default: the listener's port, with its own host or the host of cluster.server-reference); a change needs a restart"`
 	TLS             TLS      `key:"tls" empty:"refused"`
-	TrustedProxies  []string `key:"trusted-proxies" empty:"allowed" doc:"addresses or networks of proxies whose connections begin with a header of the PROXY protocol"`
+	TrustedProxies  []string `key:"trusted-proxies" empty:"allowed" doc:"addresses or networks of proxies whose connections start with a header of the PROXY protocol"`
 }
 
 // Options are options of the broker, with the keys of comqtt's files.
@@ -201,33 +203,33 @@ type Capabilities struct {
 // Limits has the limits for each client. Zero means the default of the broker.
 type Limits struct {
 	InFlight             uint16        `key:"in-flight" empty:"allowed" doc:"maximum number of unacknowledged QoS 1 and 2 messages to a client"`
-	InFlightMinimum      uint16        `key:"in-flight-minimum" empty:"allowed" doc:"number of these messages with which a client begins; it gets more if it acknowledges more in a second"`
-	InFlightBytes        int           `key:"in-flight-bytes" empty:"allowed" is:"bytes" doc:"maximum size of these messages in bytes; a single message may be larger"`
+	InFlightMinimum      uint16        `key:"in-flight-minimum" empty:"allowed" doc:"number of unacknowledged messages that a new connection starts with; this window grows to the number that the client acknowledges in a second"`
+	InFlightBytes        int           `key:"in-flight-bytes" empty:"allowed" is:"bytes" doc:"maximum size of the unacknowledged messages to a client in bytes; a single message may be larger"`
 	QueuedMessages       int           `key:"queued-messages" empty:"allowed" doc:"maximum number of messages in the queue of a client"`
 	QueuedBytes          int           `key:"queued-bytes" empty:"allowed" is:"bytes" doc:"maximum size of the queue of a client in bytes"`
 	ClientQueuesOnly     bool          `key:"client-queues-only" empty:"allowed" doc:"apply queued-messages and queued-bytes only to clients, so that bridges and message rules are limited by the disk"`
-	QoS0Wait             time.Duration `key:"qos0-wait" empty:"allowed" doc:"time after which a message of QoS 0 is dropped if its client gets them faster than it reads; a burst that is over waits four times as long"`
-	BurstBytes           int           `key:"burst-bytes" empty:"allowed" is:"bytes" doc:"bytes by which a client that keeps reading may exceed the default limits of its queue and of QoS 0; 1 turns this off"`
-	WhenFull             string        `key:"when-full" empty:"allowed" default:"wait" is:"word" doc:"what happens when the queue of a client is full: wait (delay the publishers as long as the client reads; for 3 s if others want the messages too), wait-always, drop-newest or drop-oldest"`
-	RefuseWhenFull       []string      `key:"refuse-when-full" empty:"refused" doc:"clients and groups that refuse messages while their queue is full, as bridges and message rules do: client:CLIENTID, or group:SHARENAME"`
-	DropWhenFull         []string      `key:"drop-when-full" empty:"refused" doc:"bridges that drop messages while their queue is full, instead of refusing publishers; shoal.rules stands for the message rules"`
+	QoS0Wait             time.Duration `key:"qos0-wait" empty:"allowed" doc:"time that a QoS 0 message may wait for a slow client before it is dropped; the messages of a burst that has ended may wait four times as long"`
+	BurstBytes           int           `key:"burst-bytes" empty:"allowed" is:"bytes" doc:"bytes by which a client that keeps reading may exceed the default limits for its queue and for waiting QoS 0 messages during a burst; 1 turns this off"`
+	WhenFull             string        `key:"when-full" empty:"allowed" default:"wait" is:"word" doc:"what happens when the queue of a client is full: wait (apply backpressure for as long as the client keeps reading, but only for 3 s if other subscribers want the messages too), wait-always, drop-newest or drop-oldest"`
+	RefuseWhenFull       []string      `key:"refuse-when-full" empty:"refused" doc:"clients and shared groups that apply backpressure when their queue is full, as bridges and message rules do: client:CLIENTID, or group:SHARENAME"`
+	DropWhenFull         []string      `key:"drop-when-full" empty:"refused" doc:"bridges that drop messages when their queue is full, instead of applying backpressure; shoal.rules stands for the message rules"`
 	ConnectTimeout       time.Duration `key:"connect-timeout" empty:"allowed" doc:"time after which a connection without a CONNECT is closed"`
 	WriteTimeout         time.Duration `key:"write-timeout" empty:"allowed" doc:"time after which a connection is closed if the client reads nothing (default: 30s, or one and a half times the Keep Alive if that is longer)"`
-	StickyTimeout        time.Duration `key:"sticky-timeout" empty:"allowed" doc:"time after which a standby replaces the active member of a sticky group that has messages and acknowledges none; the status warns after half of it (default: 30s)"`
+	StickyTimeout        time.Duration `key:"sticky-timeout" empty:"allowed" doc:"time after which a standby replaces the active member of a sticky group if that member has messages and acknowledges none; the status warns after half of this time (default: 30s)"`
 	KeepAliveMaximum     uint16        `key:"keep-alive-maximum" empty:"refused" is:"seconds" doc:"maximum Keep Alive in seconds"`
-	MessageExpiryMaximum uint32        `key:"message-expiry-maximum" empty:"refused" is:"seconds" doc:"maximum Message Expiry Interval in seconds; messages without one get it too, also retained ones, but not in a stream"`
+	MessageExpiryMaximum uint32        `key:"message-expiry-maximum" empty:"refused" is:"seconds" doc:"maximum Message Expiry Interval in seconds; it is also given to messages that have none, including retained ones, but not to those in a stream"`
 	Subscriptions        int           `key:"subscriptions" empty:"allowed" doc:"maximum number of subscriptions of a session"`
 	Connections          int           `key:"connections" empty:"refused" doc:"maximum number of connections to this node"`
-	FileReserve          int           `key:"file-reserve" empty:"allowed" doc:"number of file descriptors that are kept from clients, for stores and other nodes (default: 64 and an eighth of ulimit -n, at most 4096)"`
+	FileReserve          int           `key:"file-reserve" empty:"allowed" doc:"number of file descriptors that are reserved for stores and other nodes, and not used for clients (default: 64 and an eighth of ulimit -n, at most 4096)"`
 	ConnectionsPerIP     int           `key:"connections-per-ip" empty:"refused" doc:"maximum number of connections from one IP address"`
 	ConnectionsPerSecond float64       `key:"connections-per-second" empty:"refused" doc:"maximum number of new connections per second to this node"`
 	PublishesPerClient   float64       `key:"publishes-per-client" empty:"refused" doc:"maximum number of messages per second from a connection"`
 	TopicLevels          int           `key:"topic-levels" empty:"allowed" doc:"maximum number of levels of a topic or a filter"`
 	TopicLength          int           `key:"topic-length" empty:"allowed" is:"bytes" doc:"maximum length of a topic or a filter in bytes"`
 	UserProperties       int           `key:"user-properties" empty:"allowed" doc:"maximum number of User Properties in a packet"`
-	Memory               string        `key:"memory" empty:"allowed" default:"auto" doc:"memory limit of the process, such as 512MiB, near which new work is refused; by default a packet may have 1/32 of it; auto means 90% of the container or 80% of the machine, 0 none"`
-	BacklogBytes         int           `key:"backlog-bytes" empty:"refused" flag:"backlog-bytes" is:"bytes" doc:"maximum size of the queued messages on disk in bytes, at which further ones are refused; 0 means no limit"`
-	BacklogWindow        int           `key:"backlog-window" empty:"allowed" flag:"backlog-window" doc:"number of messages of a backlog that are read from the disk at a time; 0 follows the number in flight"`
+	Memory               string        `key:"memory" empty:"allowed" default:"auto" doc:"memory limit of the process, such as 512MiB, near which new work is refused; by default a packet can be as large as 1/32 of it; auto means 90% of the container's memory or 80% of the machine's, and 0 means no limit"`
+	BacklogBytes         int           `key:"backlog-bytes" empty:"refused" flag:"backlog-bytes" is:"bytes" doc:"maximum size of the queued messages on disk in bytes, at which the broker applies backpressure; 0 means no limit"`
+	BacklogWindow        int           `key:"backlog-window" empty:"allowed" flag:"backlog-window" doc:"number of messages of a backlog that are read from the disk at a time; 0 adapts it to the number of messages in flight"`
 	TableBytes           int           `key:"table-bytes" empty:"allowed" is:"bytes" doc:"maximum size of built-in users, message rules, delayed messages and presence together, in bytes; 0 means 1 GiB"`
 	StreamReaders        int           `key:"stream-readers" empty:"allowed" doc:"maximum number of subscriptions to streams that are read on this node at a time; 0 means 1000"`
 	DeadLetterBytes      int           `key:"dead-letter-bytes" empty:"allowed" is:"bytes" doc:"maximum size of the dead letters of each bridge, and of the message rules, in bytes, beyond which the oldest are dropped; 0 means 1 GiB"`
@@ -245,9 +247,9 @@ type Flapping struct {
 
 // Total has the limits for all clients together.
 type Total struct {
-	Sessions         int `key:"sessions" empty:"refused" doc:"maximum number of sessions, including those of disconnected clients; 0 means no limit"`
+	Sessions         int `key:"sessions" empty:"refused" doc:"maximum number of sessions, including those of offline clients; 0 means no limit"`
 	Subscriptions    int `key:"subscriptions" empty:"refused" doc:"maximum number of subscriptions in all sessions; 0 means no limit"`
-	QueuedBytes      int `key:"queued-bytes" empty:"refused" is:"bytes" doc:"maximum size of the queues of these clients together in bytes, at which the longest lose messages; 0 means no limit"`
+	QueuedBytes      int `key:"queued-bytes" empty:"refused" is:"bytes" doc:"maximum size of the queues of all clients together in bytes, at which the longest queues lose messages; 0 means no limit"`
 	RetainedMessages int `key:"retained-messages" empty:"refused" doc:"maximum number of retained messages; 0 means no limit"`
 	RetainedBytes    int `key:"retained-bytes" empty:"refused" is:"bytes" doc:"maximum size of all retained messages in bytes (topics, payloads and properties); 0 means no limit"`
 }
@@ -255,12 +257,12 @@ type Total struct {
 // Customs has options for clients that expect the behaviour of another broker.
 type Customs struct {
 	UpgradeOutgoingQoS         bool   `key:"upgrade-outgoing-qos" empty:"allowed" doc:"deliver messages with the QoS of the subscription, even if they were published with a lower QoS"`
-	QueueQoS0Messages          bool   `key:"queue-qos0-messages" empty:"allowed" doc:"keep messages of QoS 0 for a persistent session while its client is away"`
-	NoWillOnTakeover           bool   `key:"no-will-on-takeover" empty:"allowed" doc:"do not publish the will of a connection that is closed because the same client has connected again"`
+	QueueQoS0Messages          bool   `key:"queue-qos0-messages" empty:"allowed" doc:"keep QoS 0 messages for a persistent session while its client is offline"`
+	NoWillOnTakeover           bool   `key:"no-will-on-takeover" empty:"allowed" doc:"do not publish the will of a connection that is taken over by a new connection with the same client ID"`
 	CheckRetainSource          bool   `key:"check-retain-source" empty:"refused" doc:"send a retained message to new subscribers only if its publisher is still allowed to publish it"`
-	RefusalCodes               bool   `key:"refusal-codes" empty:"allowed" doc:"answer a message of MQTT 5 with 0x97 or 0x83 if there is no space or the store fails, instead of holding it until it can be accepted; the publisher must then publish it anew"`
+	RefusalCodes               bool   `key:"refusal-codes" empty:"allowed" doc:"answer a message of MQTT 5 with 0x97 or 0x83 if there is no space or the store fails, instead of holding it until it can be accepted; the publisher must then publish it again"`
 	StrictReceiveMaximum       bool   `key:"strict-receive-maximum" empty:"allowed" doc:"disconnect an MQTT 5 client that exceeds the Receive Maximum, even if it could be slowed down"`
-	KeepSessionsOfDeletedUsers bool   `key:"keep-sessions-of-deleted-users" empty:"allowed" doc:"refuse another user with the client ID of a session even if the user who created it was deleted"`
+	KeepSessionsOfDeletedUsers bool   `key:"keep-sessions-of-deleted-users" empty:"allowed" doc:"keep a session from being replaced by another user with the same client ID, even if the user who created it was deleted"`
 	EndDeniedSubscriptions     bool   `key:"end-denied-subscriptions" empty:"allowed" doc:"end a subscription that the access rules no longer allow, instead of suspending it until they do"`
 	NoFileReserve              bool   `key:"no-file-reserve" empty:"allowed" doc:"let clients use all file descriptors, whatever limits.file-reserve says"`
 	ReadOnlySys                bool   `key:"read-only-sys" empty:"allowed" doc:"refuse the messages with which bridges of mosquitto report their state on $SYS/broker/connection/+/state"`
@@ -274,7 +276,7 @@ type Redis struct {
 	Prefix  string       `key:"prefix" empty:"literal" default:"shoal" doc:"prefix of all keys in Redis"`
 
 	QueuesInMemory bool `key:"queues-in-memory" empty:"allowed" doc:"keep backlogs in memory as well, so that they survive if Redis loses its data, even if Redis has an append-only file or a replica; set it on all nodes or on none"`
-	Replicas       int  `key:"replicas" empty:"allowed" doc:"for how many replicas of a primary a write waits at most; without this key, for all that are up"`
+	Replicas       int  `key:"replicas" empty:"allowed" doc:"maximum number of replicas of a primary that a write waits for; without this key, it waits for all running replicas"`
 	Eviction       bool `key:"eviction" empty:"allowed" doc:"accept a Redis whose maxmemory-policy evicts any key, such as allkeys-lru; evicted sessions and messages are lost"`
 }
 
@@ -295,7 +297,7 @@ type Log struct {
 	Level       string `key:"level" empty:"allowed" flag:"log-level" default:"info" is:"word" doc:"debug, info, warn or error, or the number of a level in log/slog (-4, 0, 4 or 8)"`
 	Filename    string `key:"filename" empty:"allowed" flag:"log-file" default:"./logs/shoal.log" is:"dir" doc:"log file"`
 	MaxSize     int    `key:"maxsize" empty:"allowed" default:"100" doc:"size in megabytes at which a log file is rotated"`
-	MaxAge      int    `key:"max-age" empty:"allowed" key2:"maxage" doc:"how many days rotated files are kept; 0 means for ever"`
+	MaxAge      int    `key:"max-age" empty:"allowed" key2:"maxage" doc:"how many days rotated files are kept; 0 keeps them indefinitely"`
 	MaxBackups  int    `key:"max-backups" empty:"allowed" key2:"maxbackups" doc:"how many rotated files are kept; 0 means all"`
 	Compress    bool   `key:"compress" empty:"allowed" doc:"compress rotated files"`
 	InfoFile    string `key:"info-file" empty:"allowed" flag:"info-file" is:"dir" doc:"additional file for messages below the level error"`

@@ -14,17 +14,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/server/config"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/parsertest"
 )
 
-var (
-	single = config.Program{Name: "single"}
-	node   = config.Program{Name: "cluster", Cluster: true}
-)
-
-func load(t *testing.T, p config.Program, args []string, environ ...string) *config.Loaded {
+func load(t *testing.T, args []string, environ ...string) *config.Loaded {
 	t.Helper()
-	l, err := config.Load(p, args, environ, new(bytes.Buffer))
+	l, err := config.Load(args, environ, new(bytes.Buffer))
 	require.NoError(t, err)
 	return l
 }
@@ -38,11 +34,11 @@ func file(t *testing.T, text string) string {
 
 func TestPrecedence(t *testing.T) {
 	f := file(t, "mqtt: {tcp: ':1'}\nlog: {level: warn}\n")
-	require.Equal(t, ":1883", load(t, single, nil).MQTT.TCP)
-	require.Equal(t, ":1", load(t, single, []string{"-conf", f}).MQTT.TCP)
-	require.Equal(t, ":1", load(t, single, nil, "SHOAL_CONF="+f).MQTT.TCP)
-	require.Equal(t, ":2", load(t, single, []string{"-conf", f}, "SHOAL_MQTT_TCP=:2").MQTT.TCP)
-	l := load(t, single, []string{"-conf", f, "--tcp=:3"}, "SHOAL_MQTT_TCP=:2")
+	require.Equal(t, ":1883", load(t, nil).MQTT.TCP)
+	require.Equal(t, ":1", load(t, []string{"-conf", f}).MQTT.TCP)
+	require.Equal(t, ":1", load(t, nil, "SHOAL_CONF="+f).MQTT.TCP)
+	require.Equal(t, ":2", load(t, []string{"-conf", f}, "SHOAL_MQTT_TCP=:2").MQTT.TCP)
+	l := load(t, []string{"-conf", f, "--tcp=:3"}, "SHOAL_MQTT_TCP=:2")
 	require.Equal(t, ":3", l.MQTT.TCP)
 	require.Equal(t, "warn", l.Log.Level, "a flag replaces one value, not the file")
 	require.Equal(t, "-tcp", l.GivenBy("mqtt.tcp"))
@@ -77,18 +73,18 @@ func TestMistakesInFiles(t *testing.T) {
 		{"log: {level: loud}\n", `"loud" is neither debug, info, warn or error`},
 		{"mqtt: {tcp: '', ws: ''}\n", "-tcp and -ws are both empty"},
 	} {
-		_, err := config.Load(single, []string{"-conf", file(t, tc.text)}, nil, new(bytes.Buffer))
+		_, err := config.Load([]string{"-conf", file(t, tc.text)}, nil, new(bytes.Buffer))
 		require.ErrorContains(t, err, tc.says, tc.text)
 		require.ErrorAs(t, err, new(*config.UsageError), tc.text)
 	}
-	_, err := config.Load(single, []string{"-conf", file(t, "a: 1\nb: 1\nstorage-way: x\n")}, nil,
+	_, err := config.Load([]string{"-conf", file(t, "a: 1\nb: 1\nstorage-way: x\n")}, nil,
 		new(bytes.Buffer))
 	require.Equal(t, 3, strings.Count(err.Error(), ".yml:"),
 		"all mistakes are reported together: %v", err)
 }
 
 func TestPartialCapabilitiesKeepDefaults(t *testing.T) {
-	c := load(t, single, []string{
+	c := load(t, []string{
 		"-conf",
 		file(t, "mqtt: {options: {capabilities: {maximum-qos: 1, retain-available: 0}}}"),
 	}).MQTT.Options.Capabilities
@@ -102,7 +98,7 @@ func TestPartialCapabilitiesKeepDefaults(t *testing.T) {
 func TestSecretsAreReadAndMasked(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "pw"), []byte("from-file\n"), 0o600))
-	l := load(t, single, []string{
+	l := load(t, []string{
 		"-conf",
 		file(t, "storage-url: 'redis://u:sesame@h/0'\nmqtt: {info: {token: '${TOKEN}'}}\nredis: {options: {username: '$${x', password-file: "+filepath.Join(dir, "pw")+"}}"),
 	}, "TOKEN=from-env")
@@ -128,29 +124,29 @@ func TestPathsAreFoundBesideTheFile(t *testing.T) {
 	conf := filepath.Join(dir, "config", "x.yml")
 	require.NoError(t, os.WriteFile(conf,
 		[]byte("mqtt: {tls: {server-cert: ./above.pem, server-key: beside.pem}}"), 0o600))
-	l := load(t, single, []string{"-conf", conf})
+	l := load(t, []string{"-conf", conf})
 	require.Equal(t, filepath.Join(dir, "above.pem"), l.MQTT.TLS.ServerCert)
 	require.Equal(t, filepath.Join(dir, "config", "beside.pem"), l.MQTT.TLS.ServerKey)
 	t.Chdir(filepath.Join(dir, "config"))
 	require.NoError(t, os.WriteFile("above.pem", nil, 0o600))
-	require.Equal(t, "./above.pem", load(t, single, []string{"-conf", conf}).MQTT.TLS.ServerCert,
+	require.Equal(t, "./above.pem", load(t, []string{"-conf", conf}).MQTT.TLS.ServerCert,
 		"the working directory comes first")
 }
 
 func TestEnvironment(t *testing.T) {
-	l := load(t, node, nil, "SHOAL_CLUSTER_NODE_NAME=c09", "SHOAL_CLUSTER_MEMBERS=a:1, b:2",
+	l := load(t, nil, "SHOAL_CLUSTER_NODE_NAME=c09", "SHOAL_CLUSTER_MEMBERS=a:1, b:2",
 		"SHOAL_DRAIN_TIMEOUT=3s", "SHOAL_MQTT_TPC=x")
 	require.Equal(t, []string{"a:1", "b:2"}, l.Cluster.Members)
 	require.Equal(t, 3*time.Second, l.DrainTimeout)
 	require.Equal(t, []string{"environment variable SHOAL_MQTT_TPC belongs to no key; did you mean SHOAL_MQTT_TCP?"}, l.Notes)
-	_, err := config.Load(node, nil, []string{"SHOAL_STORAGE_WAY=x"}, new(bytes.Buffer))
+	_, err := config.Load(nil, []string{"SHOAL_STORAGE_WAY=x"}, new(bytes.Buffer))
 	require.ErrorContains(t, err,
 		"environment variable SHOAL_STORAGE_WAY: \"x\" is not a whole number")
 }
 
 func TestFlags(t *testing.T) {
 	// The flags are those of comqtt's README, and all flags of its older releases.
-	l := load(t, node, strings.Fields("--node-name=c02 --gossip-port=7947 --raft-port=8947 --members=localhost:7946 --tcp=:1885 --ws=:1886 --http=:1881"+
+	l := load(t, strings.Fields("--node-name=c02 --gossip-port=7947 --raft-port=8947 --members=localhost:7946 --tcp=:1885 --ws=:1886 --http=:1881"+
 		" -log-enable -level 1 -env 1 -error-file e -info-file i -redis r:1 -redis-db 2 -redis-pass p -grpc-enable -nodes-file-dir x -raft-log-level warn -log-file f -auth-way 0 -auth-ds 0 -bind-ip 127.0.0.1"))
 	require.Equal(t, "c02", l.Cluster.NodeName)
 	require.Equal(t, 17947, l.Cluster.GRPCPort)
@@ -163,34 +159,40 @@ func TestFlags(t *testing.T) {
 		{"-storage-way", "flag needs an argument"},
 		{"-storage-way x", `-storage-way: "x" is not a whole number`},
 		{"-raft-bootstrap true", `unexpected argument "true"`},
-		{"-tcp :1884", "add -node-name"},
+		{"-gossip-port 7947", "add -node-name"},
 		{"-node-name c01 -storage sqlite", `-storage: "sqlite" is not the URL of a Redis server`},
 		{
 			"-node-name c01 -storage redis://x -storage-way 1",
 			"-storage-way: disk contradicts -storage, which implies redis",
 		},
 	} {
-		_, err := config.Load(node, strings.Fields(tc.args), nil, new(bytes.Buffer))
+		_, err := config.Load(strings.Fields(tc.args), nil, new(bytes.Buffer))
 		require.ErrorContains(t, err, tc.says, tc.args)
 	}
 }
 
 func TestHelpFitsAndIsComplete(t *testing.T) {
-	for _, p := range []config.Program{single, node} {
-		var out bytes.Buffer
-		_, err := config.Load(p, []string{"-h"}, nil, &out)
-		require.ErrorIs(t, err, flag.ErrHelp)
-		for line := range strings.Lines(out.String()) {
-			require.LessOrEqual(t, len([]rune(strings.TrimSuffix(line, "\n"))), 100, line)
-		}
-		for _, name := range []string{
-			"-conf", "-check", "-storage-way", "-log-level",
-			"(default 127.0.0.1:6379)", "(default :1883)", "Exit status",
-		} {
-			require.Contains(t, out.String(), name)
-		}
-		require.Equal(t, p.Cluster, strings.Contains(out.String(), "-raft-bootstrap"))
+	var out bytes.Buffer
+	_, err := config.Load([]string{"-h"}, nil, &out)
+	require.ErrorIs(t, err, flag.ErrHelp)
+	for line := range strings.Lines(out.String()) {
+		require.LessOrEqual(t, len([]rune(strings.TrimSuffix(line, "\n"))), 100, line)
 	}
+	for _, name := range []string{
+		"-conf", "-check", "-storage-way", "-log-level", "-raft-bootstrap",
+		"(default 127.0.0.1:6379)", "(default :1883)", "Exit status",
+	} {
+		require.Contains(t, out.String(), name)
+	}
+}
+
+func TestOnlyASingleBrokerAcceptsLoss(t *testing.T) {
+	single := load(t, []string{"-accept-loss"})
+	require.True(t, single.AcceptLoss)
+	require.Empty(t, single.Dead)
+	node := load(t, []string{"-accept-loss", "-node-name", "c01"})
+	require.False(t, node.AcceptLoss)
+	require.Len(t, node.Dead, 1)
 }
 
 // schema.json is up to date. UPDATE=1 go test writes it.
@@ -232,7 +234,7 @@ func TestWebhookFile(t *testing.T) {
 	secret, headers := file(t, "from a file\n"), file(t, "X-A: 1\r\nX-A: 2\n\n")
 	path := file(t, "{url: 'https://x/y', secret-file: "+secret+", headers: ['Authorization: Bearer x:y'], headers-file: "+headers+
 		", filters: [a/#], events: [connected], linger: 20ms}")
-	l := load(t, single, []string{"-conf", file(t, "bridge-way: 2\nbridge-path: "+path)})
+	l := load(t, []string{"-conf", file(t, "bridge-way: 2\nbridge-path: "+path)})
 	f, err := l.Bridge()
 	require.NoError(t, err)
 	w := f.(*config.BridgeWebhook)
@@ -277,10 +279,7 @@ func FuzzFile(f *testing.F) {
 			if err := os.WriteFile(path, content, 0o600); err != nil {
 				t.Fatal(err)
 			}
-			for _, p := range []config.Program{single, node} {
-				// It must not panic.
-				_, _ = config.Load(p, []string{"-conf", path}, nil, new(bytes.Buffer))
-			}
+			_, _ = config.Load([]string{"-conf", path}, nil, new(bytes.Buffer)) // it must not panic
 		})
 	})
 }
@@ -304,10 +303,7 @@ func FuzzOtherFiles(f *testing.F) {
 			t.Fatal(err)
 		}
 		for way := config.BridgeToKafka; way <= config.BridgeToWebhook; way++ {
-			l := config.Loaded{
-				Config:  config.Config{BridgeWay: way, BridgePath: path},
-				Program: single,
-			}
+			l := config.Loaded{Config: config.Config{BridgeWay: way, BridgePath: path}}
 			if b, err := l.Bridge(); err == nil && b == nil {
 				t.Fatal("neither a bridge nor an error")
 			}
@@ -316,35 +312,33 @@ func FuzzOtherFiles(f *testing.F) {
 			l := config.Loaded{Config: config.Config{Auth: config.Auth{
 				Way: 1, Datasource: source,
 				ConfPath: path,
-			}}, Program: single}
+			}}}
 			_, _ = l.Datasource() // it must not panic
 		}
 	})
 }
 
 func TestPortsFollowTheGossipPort(t *testing.T) {
-	c := load(t, node, []string{
+	c := load(t, []string{
 		"-node-name", "c02", "--gossip-port=7947",
 		"--members=localhost:7946",
 	}).Cluster
 	require.Equal(t, 8947, c.RaftPort)
 	require.Equal(t, 17947, c.GRPCPort)
-	l := load(t, node, []string{
+	l := load(t, []string{
 		"-node-name", "c01", "-raft-bootstrap=true", "-tcp", "1884", "-ws",
 		"",
 	})
 	require.Equal(t, 8946, l.Cluster.RaftPort)
 	require.True(t, l.Cluster.RaftBootstrap)
 	require.Equal(t, ":1884", l.MQTT.TCP)
-	require.True(t, l.IsNode())
-	require.False(t, load(t, node, []string{"-data-dir", "d", "-log-level", "warn"}).IsNode(),
-		"that is the demonstration")
+	require.True(t, l.IsNode)
 }
 
 func TestOnlyTheFirstMistakesAreReported(t *testing.T) {
 	for _, entry := range []string{"{x: 1}", "1", "{address: x}"} {
-		text := "listeners: [" + strings.Repeat(entry+",", 5000) + "]\n"
-		_, err := config.Load(single, []string{"-conf", file(t, text)}, nil, new(bytes.Buffer))
+		text := "listeners: [" + strings.Repeat(entry+",", longtest.Or(t, 200, 5000)) + "]\n"
+		_, err := config.Load([]string{"-conf", file(t, text)}, nil, new(bytes.Buffer))
 		require.Error(t, err)
 		require.Equal(t, 100, strings.Count(err.Error(), "\n"), entry)
 		require.Regexp(t, `\nand \d+ more mistakes$`, err.Error())

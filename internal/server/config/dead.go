@@ -17,7 +17,7 @@ var deadKeys = map[string]string{
 	"mqtt.options.capabilities.compatibilities.obscure-not-authorized":     "clients always get the exact reason code",
 	"mqtt.options.capabilities.compatibilities.passive-client-disconnect":  "the broker always closes a connection after it has sent a DISCONNECT",
 	"mqtt.options.capabilities.compatibilities.always-return-response":     "Response Information is sent only to clients that request it",
-	"mqtt.options.capabilities.compatibilities.restore-sys-info-restart":   "the counters in $SYS always begin with 0 when the program starts",
+	"mqtt.options.capabilities.compatibilities.restore-sys-info-restart":   "the counters in $SYS always start at 0 when the server starts",
 	"mqtt.options.capabilities.compatibilities.noinheritedpropertiesonack": "acknowledgements never contain the properties of the message",
 	"cluster.discovery-way":                                                "the nodes always find each other by gossip",
 	"cluster.queue-depth":                                                  "the queues between nodes have fixed limits",

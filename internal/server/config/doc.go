@@ -1,8 +1,7 @@
-// Package config reads the settings of the programs from flags, environment variables
+// Package config reads the settings of the server from flags, environment variables
 // and a YAML file. The file has the keys of comqtt's files, and additional ones.
 //
-//	l, err := config.Load(config.Program{Name: "cluster", Cluster: true}, os.Args[1:],
-//		os.Environ(), os.Stderr)
+//	l, err := config.Load(os.Args[1:], os.Environ(), os.Stderr)
 //
 // The structs in config.go, sources.go and bridges.go define all settings. The tags of their fields
 // have the key, the flag, the default and the description. The decoder, the flags with their help,

@@ -103,13 +103,13 @@ func TestMistakesInFilesOfDrivers(t *testing.T) {
 
 func TestEmptySecretsOfTheMainFile(t *testing.T) {
 	conf := file(t, "mqtt: {info: {token: '${EMPTY}'}}")
-	_, err := config.Load(single, []string{"-conf", conf}, []string{"EMPTY="}, new(bytes.Buffer))
+	_, err := config.Load([]string{"-conf", conf}, []string{"EMPTY="}, new(bytes.Buffer))
 	require.ErrorContains(t, err, "EMPTY is empty")
 	empty := []string{"SHOAL_MQTT_INFO_TOKEN="}
-	_, err = config.Load(single, nil, empty, new(bytes.Buffer))
+	_, err = config.Load(nil, empty, new(bytes.Buffer))
 	require.NoError(t, err)
 	conf = file(t, "mqtt: {info: {token: abc}}")
-	_, err = config.Load(single, []string{"-conf", conf}, empty, new(bytes.Buffer))
+	_, err = config.Load([]string{"-conf", conf}, empty, new(bytes.Buffer))
 	require.ErrorContains(t, err, "SHOAL_MQTT_INFO_TOKEN: it is empty")
 }
 

@@ -64,7 +64,7 @@ func (d *decoder) refuseEmpty(n *yaml.Node, f field) bool {
 	}
 	switch {
 	case f.key == "payload":
-		d.problem(n, `%s: it is no expression; write '""' for an empty payload, or remove the `+
+		d.problem(n, `%s: it is not an expression; write '""' for an empty payload, or remove the `+
 			"key to keep that of the message", f.path)
 	case n.Kind == yaml.SequenceNode && len(n.Content) == 0:
 		d.problem(n, "%s: the list is empty, and would restrict nothing; fill it, or remove the key",

@@ -88,7 +88,7 @@ func TestEmptyValuesOpenNothing(t *testing.T) {
 	path := filepath.Join(dir, "shoal.yml")
 	load := func(text string, args []string, environ ...string) (*Loaded, error) {
 		require.NoError(t, os.WriteFile(path, []byte(text), 0o600))
-		return Load(Program{Either: true}, append(args, "-conf", path), append(environ, "E="), io.Discard)
+		return Load(append(args, "-conf", path), append(environ, "E="), io.Discard)
 	}
 	for text, key := range map[string]string{
 		"auth:\n  acl-file: ${E}":                             "auth.acl-file",

@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"fmt"
 	"reflect"
+	"slices"
 	"strings"
+	"sync"
 )
 
 // field describes a field of a settings struct: a key with a value, or a section with further keys.
@@ -30,7 +32,23 @@ type field struct {
 
 // fieldsOf returns the fields of the struct t, whose section has the given path. The keys of
 // an embedded struct belong to the same section.
-func fieldsOf(t reflect.Type, path string) (all []field) {
+func fieldsOf(t reflect.Type, path string) []field {
+	known, ok := fieldsByType.Load(t)
+	if !ok {
+		known, _ = fieldsByType.LoadOrStore(t, readFields(t))
+	}
+	all := slices.Clone(known.([]field))
+	for i := range all {
+		all[i].path = join(path, all[i].key)
+	}
+	return all
+}
+
+// fieldsByType has the results of readFields, because the tags are long and slow to search.
+var fieldsByType sync.Map
+
+// readFields returns the fields of a struct without their paths.
+func readFields(t reflect.Type) (all []field) {
 	for _, f := range reflect.VisibleFields(t) {
 		key := f.Tag.Get("key")
 		if f.Anonymous || key == "-" {
@@ -38,9 +56,9 @@ func fieldsOf(t reflect.Type, path string) (all []field) {
 		}
 		named := f.Type == reflect.TypeFor[[]Named]()
 		all = append(all, field{
-			path: join(path, key), key: key, keys: append([]string{key},
-				words(f.Tag.Get("key2"))...), flag: f.Tag.Get("flag"),
-			def: f.Tag.Get("default"), is: f.Tag.Get("is"), only: f.Tag.Get("only"),
+			key: key, keys: append([]string{key}, strings.Fields(f.Tag.Get("key2"))...),
+			flag: f.Tag.Get("flag"),
+			def:  f.Tag.Get("default"), is: f.Tag.Get("is"), only: f.Tag.Get("only"),
 			doc: cmp.Or(f.Tag.Get("doc"), f.Tag.Get("comqtt")), comqtt: f.Tag.Get("comqtt"),
 			names: numberNames[f.Tag.Get("names")], index: f.Index, kind: f.Type,
 			named: named, empty: f.Tag.Get("empty"),
@@ -52,8 +70,6 @@ func fieldsOf(t reflect.Type, path string) (all []field) {
 	}
 	return all
 }
-
-func words(s string) []string { return strings.Fields(s) }
 
 func join(path, key string) string {
 	if path == "" {

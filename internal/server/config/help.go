@@ -8,10 +8,33 @@ import (
 
 const helpWidth = 100
 
+// Usage is the text above the flags in -h.
+const Usage = `Shoal, an MQTT broker: alone, or as a node of a cluster.
+Only clients on this machine get in, unless -password-file, -allow-anonymous or a file says more.
+
+  shoal
+        A single broker on port 1883, with its dashboard on http://127.0.0.1:8080.
+
+  shoal -node-name c01 -raft-bootstrap
+  shoal -node-name c02 -gossip-port 7947 -members localhost:7946 \
+        -tcp :1885 -ws :1886 -http :8081
+  shoal -node-name c03 -gossip-port 7948 -members localhost:7946 \
+        -tcp :1887 -ws :1888 -http :8082
+        Three nodes on one machine. Any setting of the cluster makes the program a node.
+
+  shoal -conf shoal.yml
+        The settings are in a file, which may be one of comqtt.
+
+The data is in the directory "data", unless -data-dir names another or -storage says memory.
+shoalctl and the dashboard use the token that the first start writes to DATA-DIR/operator.token.
+
+Nodes on several machines need the same secret: "shoalctl secret FILE" makes one for -secret-file.
+`
+
 // help returns the text that -h writes.
-func (l *Loaded) help() string {
+func help() string {
 	var b strings.Builder
-	b.WriteString(l.Program.Usage)
+	b.WriteString(Usage)
 	b.WriteString("\nCommands:\n")
 	for _, f := range [][2]string{
 		{"conf FILE", "read the settings from a YAML file, which may be one of comqtt"},
@@ -28,7 +51,7 @@ func (l *Loaded) help() string {
 	for _, group := range groups {
 		section := ""
 		for _, leaf := range leaves(&defaults) {
-			if leaf.flag == "" || !l.Program.has(leaf.only) || groupOf(leaf.path) != group.prefix {
+			if leaf.flag == "" || groupOf(leaf.path) != group.prefix {
 				continue
 			}
 			doc := leaf.doc

@@ -11,24 +11,11 @@ import (
 	"strings"
 )
 
-// Program describes the program whose settings are loaded.
-type Program struct {
-	Name    string
-	Cluster bool // has the settings of a cluster node, otherwise those of a single broker
-	// Either says that the settings decide: the program is a node if any key of a node is set, and
-	// otherwise a single broker. Load sets Loaded.Program.Cluster accordingly.
-	Either bool
-	Usage  string // the text above the flags in -h
-}
-
-func (p Program) has(only string) bool {
-	return only == "" || p.Either || only == map[bool]string{true: "cluster", false: "single"}[p.Cluster]
-}
-
 // Loaded is a Config that was loaded, with the origin of each value.
 type Loaded struct {
 	Config
-	Program Program
+	// IsNode says that the settings are those of a node of a cluster, and not of a single broker.
+	IsNode bool
 	// File is the path of the configuration file, or "" if there is none.
 	File string
 	// Command says what the program should do.
@@ -73,11 +60,11 @@ func (e *UsageError) Unwrap() error { return e.Err }
 // Usagef returns a UsageError.
 func Usagef(format string, args ...any) error { return &UsageError{fmt.Errorf(format, args...)} }
 
-// Load loads and validates the settings of a program from its arguments, the environment (in the
+// Load loads and validates the settings of the server from its arguments, the environment (in the
 // format of os.Environ) and the file that they name. With -h it writes the help to out and returns
 // flag.ErrHelp. All other errors are UsageErrors.
-func Load(p Program, args, environ []string, out io.Writer) (*Loaded, error) {
-	l := &Loaded{Program: p, origins: make(map[string]string)}
+func Load(args, environ []string, out io.Writer) (*Loaded, error) {
+	l := &Loaded{origins: make(map[string]string)}
 	setDefaults(reflect.ValueOf(&l.Config).Elem())
 	given, err := l.parseFlags(args, out)
 	if err != nil {
@@ -108,9 +95,7 @@ func (l *Loaded) load(given map[string]string, environ []string) error {
 	if err := l.applyFlags(given); err != nil {
 		return err
 	}
-	if l.Program.Either {
-		l.chooseKind()
-	}
+	l.chooseKind()
 	l.reduceToWitness()
 	l.onlyListed()
 	if err := l.findPaths(); err != nil {
@@ -140,16 +125,7 @@ func (l *Loaded) readFile(env map[string]string) error {
 	if err != nil {
 		return fmt.Errorf("-conf: %w", err)
 	}
-	dead := maps.Clone(deadKeys)
-	switch { // all programs can use the same file
-	case l.Program.Either: // see chooseKind
-	case l.Program.Cluster:
-		dead["storage-path"] = noStoragePath
-		dead["accept-loss"] = noAcceptLoss
-	default:
-		dead["cluster"] = "this program is a single broker"
-	}
-	d := &decoder{main: true, dead: dead, origins: l.origins}
+	d := &decoder{main: true, dead: deadKeys, origins: l.origins}
 	d.env = func(name string) (string, bool) {
 		v, ok := env[name]
 		return v, ok
@@ -179,7 +155,7 @@ func (l *Loaded) readEnvironment(env map[string]string) error {
 		name := variable(leaf.path)
 		known[name] = true
 		value, ok := env[name]
-		if !ok || !l.Program.has(leaf.only) {
+		if !ok {
 			continue
 		}
 		if err := l.override(leaf, name, value); err != nil {
@@ -276,7 +252,7 @@ func (l *Loaded) parseFlags(args []string, out io.Writer) (map[string]string, er
 	keep := func(name string) func(string) error {
 		return func(text string) error { given[name] = text; return nil }
 	}
-	fs := flag.NewFlagSet(l.Program.Name, flag.ContinueOnError)
+	fs := flag.NewFlagSet("shoal", flag.ContinueOnError)
 	fs.SetOutput(io.Discard)
 	fs.Usage = func() {}
 	fs.StringVar(&l.File, "conf", "", "")
@@ -289,7 +265,7 @@ func (l *Loaded) parseFlags(args []string, out io.Writer) (map[string]string, er
 	}
 	names := []string{"conf", "check", "print-config", "version", "hash-password", "hash-scram"}
 	for _, leaf := range leaves(&l.Config) {
-		if leaf.flag == "" || !l.Program.has(leaf.only) {
+		if leaf.flag == "" {
 			continue
 		}
 		if leaf.value.Kind() == reflect.Bool {
@@ -304,7 +280,7 @@ func (l *Loaded) parseFlags(args []string, out io.Writer) (map[string]string, er
 	}
 	switch err := fs.Parse(args); {
 	case errors.Is(err, flag.ErrHelp):
-		_, _ = io.WriteString(out, l.help()) // an error could not be shown either
+		_, _ = io.WriteString(out, help()) // an error could not be shown either
 		return nil, err
 	case err != nil:
 		return nil, flagError(err, names)

@@ -133,7 +133,7 @@ func expandHome(path string) (string, error) {
 	}
 	if rest != "" && !os.IsPathSeparator(rest[0]) {
 		return "", fmt.Errorf("%s: only ~/ is replaced by a home directory; write the whole path, "+
-			"or ./%[1]s if the name begins with ~", path)
+			"or ./%[1]s if the name starts with ~", path)
 	}
 	home, err := os.UserHomeDir()
 	if err != nil {

@@ -18,7 +18,7 @@ func TestErrorInTheWorkingDirectoryHidesNoFile(t *testing.T) {
 	t.Chdir(t.TempDir())
 	require.NoError(t, os.WriteFile("users", nil, 0o600))
 	load := func() (*config.Loaded, error) {
-		return config.Load(single, []string{"-conf", conf}, nil, new(bytes.Buffer))
+		return config.Load([]string{"-conf", conf}, nil, new(bytes.Buffer))
 	}
 	_, err := load()
 	require.ErrorContains(t, err, "not a directory")

@@ -7,13 +7,12 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/shoalmq/shoal/internal/server/datadir"
-	"github.com/shoalmq/shoal/internal/store/logdir"
+	"github.com/shoalmq/shoal/internal/base/clusterapi"
 )
 
-// A place for data that a file names begins at the directory of that file, so that the program
-// finds its data from any working directory. comqtt and release 0.9 began at the working directory.
-// Data that is found there stays where it is, and gets a Link.
+// A place for data that a file names starts at the directory of that file, so that the program
+// finds its data from any working directory. comqtt and release 0.9 started at the working
+// directory. Data that is found there stays where it is, and gets a Link.
 
 // defaultDataDir is the directory for data unless data-dir is set.
 const defaultDataDir = "data"
@@ -53,15 +52,15 @@ func (l *Loaded) placeData() error {
 		}
 	}
 	if l.DataDir == "" && !l.keepsNothing() {
-		l.besideFile, err = l.place("data-dir", defaultDataDir, base, datadir.HasData)
+		l.besideFile, err = l.place("data-dir", defaultDataDir, base, hasData)
 		errs = append(errs, err)
 	}
-	inFile("data-dir", &l.DataDir, base, datadir.HasData)
+	inFile("data-dir", &l.DataDir, base, hasData)
 	if l.Storage == "disk" || l.Storage == "badger" {
-		inFile("storage-path", &l.StoragePath, within, datadir.HasStore)
+		inFile("storage-path", &l.StoragePath, within, hasStore)
 	}
 	if !l.keepsNothing() {
-		inFile("cluster.raft-dir", &l.Cluster.RaftDir, within, logdir.Has)
+		inFile("cluster.raft-dir", &l.Cluster.RaftDir, within, clusterapi.HasLog)
 	}
 	return errors.Join(errs...)
 }
@@ -73,7 +72,7 @@ func (l *Loaded) place(key, path, base string, hasData func(string) bool) (strin
 	if err != nil || !hasData(found) {
 		return named, nil //nolint:nilerr // a working directory that is gone has no data
 	}
-	if datadir.Same(named, found) {
+	if SameFile(named, found) {
 		return found, nil
 	}
 	if hasData(named) {

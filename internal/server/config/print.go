@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"reflect"
@@ -10,11 +11,14 @@ import (
 	"github.com/shoalmq/shoal/internal/base/redact"
 )
 
+// has reports whether a key applies to this kind of broker, a single one or a node.
+func (l *Loaded) has(key leaf) bool { return key.only == "" || l.IsNode == (key.only == "cluster") }
+
 // Print writes all settings with their origins. Secrets are masked. effective has the values in
 // force of settings for which they differ from the configured ones, by key.
 func (l *Loaded) Print(w io.Writer, effective map[string]string) error {
 	for _, leaf := range allLeaves(&l.Config) {
-		if !(Program{Cluster: l.Program.Cluster}).has(leaf.only) {
+		if !l.has(leaf) {
 			continue
 		}
 		value := text(leaf.value)
@@ -30,10 +34,7 @@ func (l *Loaded) Print(w io.Writer, effective map[string]string) error {
 		case leaf.is == "url" && leaf.value.Kind() == reflect.String: // lists have no secret
 			value = redact.URL(value)
 		}
-		origin := l.origins[leaf.path]
-		if origin == "" {
-			origin = "default"
-		}
+		origin := cmp.Or(l.origins[leaf.path], "default")
 		if _, err := fmt.Fprintf(w, "%-58s %-28q # %s\n", leaf.path, value, origin); err != nil {
 			return err
 		}
@@ -69,7 +70,7 @@ type Setting struct{ Key, Value, Origin string }
 // of a URL, and does so under any key.
 func (l *Loaded) Settings(effective map[string]string) (list []Setting) {
 	for _, leaf := range allLeaves(&l.Config) {
-		if !(Program{Cluster: l.Program.Cluster}).has(leaf.only) {
+		if !l.has(leaf) {
 			continue
 		}
 		values := []string{text(leaf.value)}

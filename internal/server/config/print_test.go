@@ -21,7 +21,7 @@ bridges:
   up: {type: mqtt, addresses: ["mqtt://127.0.0.1:1"], client-id: c, user-name: ann, password: hunter2,
     topics: [{filter: "#"}]}
 `)
-	list := load(t, single, []string{"-conf", path}).Settings(map[string]string{"data-dir": "data"})
+	list := load(t, []string{"-conf", path}).Settings(map[string]string{"data-dir": "data"})
 	require.NotContains(t, fmt.Sprint(list), "hunter2")
 	require.Contains(t, fmt.Sprint(list), "{sources.db.url postgres://xxxxx@127.0.0.1/db?xxxxx "+path)
 	require.Contains(t, list, config.Setting{Key: "data-dir", Value: "data"})

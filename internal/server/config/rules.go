@@ -10,7 +10,7 @@ type MessageRule struct {
 	Filters  []string     `key:"filters" empty:"literal" doc:"topic filters of the messages that the rule gets"`
 	If       string       `key:"if" empty:"refused" is:"expression" doc:"condition, such as json.value > 30 (default: all messages pass)"`
 	Actions  []RuleAction `key:"actions" doc:"what the rule makes of a message"`
-	Disabled bool         `key:"disabled" empty:"refused" doc:"the rule gets no messages"`
+	Disabled bool         `key:"disabled" empty:"refused" doc:"turn the rule off, so that it gets no messages"`
 }
 
 // RuleFile is a file with one rule for the table.
@@ -36,10 +36,10 @@ func ParseRule(path string, data []byte) (*RuleFile, error) {
 
 // RuleAction is an action of a MessageRule.
 type RuleAction struct {
-	Topic   string `key:"topic" empty:"literal" is:"expression" doc:"topic of the result, with expressions in braces (default with a bridge: that of the message)"`
-	Payload string `key:"payload" empty:"refused" is:"expression" doc:"expression for the payload of the result (default: that of the message)"`
+	Topic   string `key:"topic" empty:"literal" is:"expression" doc:"topic of the result, with expressions in braces (default with a bridge: the topic of the original message)"`
+	Payload string `key:"payload" empty:"refused" is:"expression" doc:"expression for the payload of the result (default: the same as in the original message)"`
 	Bridge  string `key:"bridge" empty:"refused" is:"name" doc:"the only bridge that gets the result (default: it is published)"`
-	QoS     string `key:"qos" empty:"allowed" is:"word" doc:"QoS of the result: 0, 1 or 2 (default: that of the message)"`
+	QoS     string `key:"qos" empty:"allowed" is:"word" doc:"QoS of the result: 0, 1 or 2 (default: the same as in the original message)"`
 	Retain  bool   `key:"retain" empty:"allowed" doc:"retain the result"`
 }
 
@@ -53,8 +53,8 @@ func (a *RuleAction) Level() *int {
 
 // RuleEngine has the settings for all rules, also for those of shoalctl and the dashboard.
 type RuleEngine struct {
-	DeadLetterPrefix string `key:"dead-letter-prefix" empty:"allowed" default:"$dead-letter/rule/" doc:"with the name of a message rule, the topic for the messages that the rule cannot handle"`
-	QueuedBytes      int    `key:"queued-bytes" empty:"allowed" default:"1073741824" is:"bytes" doc:"size in bytes up to which messages wait for the message rules, unless limits.queued-bytes is larger"`
+	DeadLetterPrefix string `key:"dead-letter-prefix" empty:"allowed" default:"$dead-letter/rule/" doc:"prefix of the dead-letter topic for messages that a message rule cannot handle; the name of the rule follows it"`
+	QueuedBytes      int    `key:"queued-bytes" empty:"allowed" default:"1073741824" is:"bytes" doc:"capacity in bytes of the queue of the message rules; limits.queued-bytes applies instead if it is larger"`
 }
 
 func (v *validator) messageRules(all []MessageRule) {

@@ -9,9 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/base/redisurl"
+	"github.com/shoalmq/shoal/internal/base/redisconn"
 	"github.com/shoalmq/shoal/internal/base/textfile"
-	"github.com/shoalmq/shoal/internal/base/typo"
 	"github.com/shoalmq/shoal/topics"
 )
 
@@ -67,11 +66,11 @@ type JWTSource struct {
 	Audience        string        `key:"audience" empty:"refused" doc:"value that the claim aud must have (default: tokens with that claim are refused)"`
 	Leeway          time.Duration `key:"leeway" empty:"allowed" doc:"tolerated difference between clocks"`
 	TokenIn         string        `key:"token-in" empty:"allowed" default:"password" is:"word" doc:"where clients send the token: password or user-name"`
-	AnyUserName     bool          `key:"any-user-name" empty:"allowed" doc:"ignore the user name that a client sends; otherwise it must be empty or that of the token"`
+	AnyUserName     bool          `key:"any-user-name" empty:"allowed" doc:"ignore the user name that a client sends; otherwise it must be empty or match the user in the token"`
 	UserClaim       string        `key:"user-claim" empty:"literal" default:"sub" doc:"claim with the user"`
 	RulesClaim      string        `key:"rules-claim" empty:"literal" default:"acl" doc:"claim with further access rules of the client"`
 	ClientIDClaim   string        `key:"client-id-claim" empty:"refused" doc:"claim that must be equal to the client ID (default: none)"`
-	TenantClaim     string        `key:"tenant-claim" empty:"refused" doc:"claim with the tenant; tokens without such a text are refused (default: none)"`
+	TenantClaim     string        `key:"tenant-claim" empty:"refused" doc:"claim with the tenant; tokens in which it is missing or not a string are refused (default: none)"`
 	MountPointClaim string        `key:"mount-point-claim" empty:"refused" doc:"claim with the mount point; tokens without it are refused (default: none)"`
 	Rights
 	ClientTLS
@@ -108,7 +107,7 @@ type HTTPSource struct {
 	AuthURL   string `key:"auth-url" empty:"literal" is:"url" doc:"URL for logins; package auth/http describes the requests and responses"`
 	ACLURL    string `key:"acl-url" empty:"refused" is:"url" doc:"URL for access rules (default: only those in the response to a login, and rules)"`
 	ReviewURL string `key:"review-url" empty:"refused" is:"url" doc:"URL that is asked at each recheck whether a connected client may stay"`
-	ExistsURL string `key:"exists-url" empty:"allowed" is:"url" doc:"URL that is asked whether a user exists, when another user has the client ID of its session"`
+	ExistsURL string `key:"exists-url" empty:"allowed" is:"url" doc:"URL that is asked whether the owner of a session still exists, when another user connects with its client ID"`
 	Method    string `key:"method" empty:"allowed" default:"post" is:"word" doc:"HTTP method of the requests: get or post"`
 	Form      bool   `key:"form" empty:"allowed" doc:"post forms instead of JSON"`
 	PerTopic  bool   `key:"per-topic" empty:"allowed" doc:"ask acl-url about each topic, and not once for all access rules of a client"`
@@ -126,7 +125,7 @@ type Database struct {
 	URL          string `key:"url" empty:"literal" is:"url" doc:"address of the server, such as redis://host:6379/0, mysql://user@host:3306/db or postgres://user@host:5432/db?sslmode=require"`
 	Password     string `key:"password" empty:"literal" is:"secret" doc:"password for the server, instead of one in url"`
 	PasswordFile string `key:"password-file" empty:"literal" is:"path" doc:"file with the password"`
-	PasswordHash string `key:"password-hash" empty:"literal" is:"word" doc:"how passwords are stored: plain, bcrypt, md5, sha1, sha256, sha512, hmac-sha1, hmac-sha256 or hmac-sha512 (default: each hash says it, as those of -hash-password do)"`
+	PasswordHash string `key:"password-hash" empty:"literal" is:"word" doc:"how passwords are stored: plain, bcrypt, md5, sha1, sha256, sha512, hmac-sha1, hmac-sha256 or hmac-sha512 (default: each hash names its own algorithm, as the output of -hash-password does)"`
 	HashKey      string `key:"hash-key" empty:"literal" is:"secret" doc:"key for the HMACs"`
 	HashKeyFile  string `key:"hash-key-file" empty:"literal" is:"path" doc:"file with the key"`
 	Names
@@ -164,7 +163,7 @@ type PostgresSource struct{ SQL }
 // SCRAMSource lets the users of another source log in with SCRAM-SHA-256.
 type SCRAMSource struct {
 	Source     string `key:"source" empty:"allowed" is:"name" doc:"source of the type file, redis, mysql or postgres with the users and their access rules; its hashes must be those of -hash-scram"`
-	Secret     string `key:"secret" empty:"literal" is:"secret" doc:"at least 16 bytes, the same on all nodes, with which unknown users look like known ones (default: random)"`
+	Secret     string `key:"secret" empty:"literal" is:"secret" doc:"secret of at least 16 bytes, the same on all nodes, that makes unknown users look like known ones to a client (default: random)"`
 	SecretFile string `key:"secret-file" empty:"refused" is:"path" doc:"file with the secret"`
 }
 
@@ -187,16 +186,16 @@ type Rule struct {
 
 // Names says by what users and rules are found.
 type Names struct {
-	UsersBy string `key:"users-by" empty:"allowed" default:"user-name" is:"word" doc:"by what users are found: user-name or client-id; with anyone, all clients are accepted"`
-	RulesBy string `key:"rules-by" empty:"allowed" default:"user-name" is:"word" doc:"by what access rules are found: user-name or client-id; with anyone, everything is allowed"`
+	UsersBy string `key:"users-by" empty:"allowed" default:"user-name" is:"word" doc:"how users are looked up: user-name or client-id; with anyone, all clients are accepted"`
+	RulesBy string `key:"rules-by" empty:"allowed" default:"user-name" is:"word" doc:"how access rules are looked up: user-name or client-id; with anyone, everything is allowed"`
 }
 
 // Lookups says how a server with users is asked.
 type Lookups struct {
 	Timeout  time.Duration `key:"timeout" empty:"allowed" default:"3s" doc:"maximum duration of a query"`
-	Cache    time.Duration `key:"cache" empty:"allowed" default:"1m" doc:"how long answers are used; 0 asks each time"`
+	Cache    time.Duration `key:"cache" empty:"allowed" default:"1m" doc:"how long answers are cached; 0 turns the cache off"`
 	Recheck  time.Duration `key:"recheck" empty:"refused" doc:"how often the users of connected clients are looked up again (default: each minute)"`
-	WhenDown string        `key:"when-down" empty:"allowed" default:"refuse" is:"word" doc:"what happens to logins while the server is down: refuse, or stale (use answers for another hour); connected clients keep their permissions in any case"`
+	WhenDown string        `key:"when-down" empty:"allowed" default:"refuse" is:"word" doc:"what happens to logins while the server is down: refuse, or stale (use cached answers for another hour); connected clients keep their permissions in any case"`
 
 	TenantAttribute string `key:"tenant-attribute" empty:"refused" doc:"attribute of a user with its tenant, such as a column of user-query; users without exactly one are refused (default: none)"`
 }
@@ -274,7 +273,7 @@ func (v *validator) ruleFilter(path, filter string, denies bool) {
 	// Package acl also checks a filter that names a shared group, which may end with that name.
 	if err := topics.ValidateFilter(filter); err != nil && !errors.Is(err, topics.ErrShareFilter) {
 		v.bad(path, "%q: %v", filter, err)
-	} else if err := typo.InFilter(filter, denies); err != nil {
+	} else if err := textfile.TypoInFilter(filter, denies); err != nil {
 		v.warn(path, "%v", err)
 	}
 }
@@ -284,7 +283,7 @@ func (r *Rights) validate(v *validator) {
 	v.word("order", r.Order, "deny-wins", "as-written", "longest-wins")
 }
 
-// validateBeside checks the rights of a source that may have an acl_file instead of rules.
+// validateBeside checks the permissions of a source that may have an acl_file instead of rules.
 func (r *Rights) validateBeside(v *validator, aclFile string) {
 	r.validate(v)
 	switch {
@@ -455,7 +454,7 @@ func (d *Database) validateFor(v *validator, schemes ...string) string {
 
 func (s *RedisSource) validate(v *validator) {
 	scheme := s.validateFor(v, "redis", "rediss", "unix")
-	if _, err := redisurl.Parse(s.URL); scheme != "" && err != nil {
+	if _, err := redisconn.ParseURL(s.URL); scheme != "" && err != nil {
 		v.bad("url", "%v", err)
 	}
 	if key := s.tlsKey(v); key != "" && scheme != "rediss" {

@@ -20,7 +20,7 @@ import (
 func loadText(t *testing.T, text, other string) (l *config.Loaded, second any, err error) {
 	t.Helper()
 	path := file(t, strings.ReplaceAll(text, "OTHER", file(t, other)))
-	l, err = config.Load(single, []string{"-conf", path}, nil, new(bytes.Buffer))
+	l, err = config.Load([]string{"-conf", path}, nil, new(bytes.Buffer))
 	if err != nil {
 		return nil, nil, err
 	}
@@ -168,7 +168,7 @@ func TestSecondFilesTakeEffect(t *testing.T) {
 	assert.Equal(t, "m.${1}", f.(*config.BridgeKafka).Out[0].Topic)
 	assert.Equal(t, "${client}", f.(*config.BridgeKafka).Out[0].Key)
 
-	l := load(t, single, []string{
+	l := load(t, []string{
 		"-redis-pass", "flag", "-conf",
 		file(t, "redis: {options: {password-file: "+file(t, "file")+"}}"),
 	})

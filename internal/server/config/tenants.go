@@ -11,21 +11,22 @@ import (
 
 // Tenants has the settings of package tenants.
 type Tenants struct {
-	Defaults TenantLimits `key:"defaults"`
+	Defaults    TenantLimits `key:"defaults"`
+	BridgeUsers []string     `key:"bridge-users" empty:"literal" doc:"users who may publish and subscribe in all tenants, as the MQTT bridge of another broker with all-tenants does; write SOURCE:NAME unless the user is of the default source, or else of the first one that checks logins; ACL rules still apply (default: none)"`
 }
 
 // TenantLimits are the limits of each tenant that has none of its own, in the whole cluster.
 type TenantLimits struct {
 	Connections       int `key:"connections" empty:"refused" doc:"maximum number of connections of a tenant; 0 means no limit"`
-	Sessions          int `key:"sessions" empty:"refused" doc:"maximum number of its sessions, including those of disconnected clients; 0 means no limit"`
-	Subscriptions     int `key:"subscriptions" empty:"refused" doc:"maximum number of its subscriptions; 0 means no limit"`
-	QueuedBytes       int `key:"queued-bytes" empty:"refused" is:"bytes" doc:"maximum size of its queues in bytes; 0 means no limit"`
-	RetainedMessages  int `key:"retained-messages" empty:"refused" doc:"maximum number of its retained messages; 0 means no limit"`
-	RetainedBytes     int `key:"retained-bytes" empty:"refused" is:"bytes" doc:"maximum size of its retained messages in bytes; 0 means no limit"`
-	DelayedMessages   int `key:"delayed-messages" empty:"refused" doc:"maximum number of its delayed messages; 0 means no limit"`
-	DelayedBytes      int `key:"delayed-bytes" empty:"refused" is:"bytes" doc:"maximum size of its delayed messages in bytes; 0 means no limit"`
-	MessagesPerSecond int `key:"messages-per-second" empty:"refused" doc:"messages per second above which its publishers are slowed down; 0 means no limit"`
-	BytesPerSecond    int `key:"bytes-per-second" empty:"refused" is:"bytes" doc:"bytes per second above which its publishers are slowed down; 0 means no limit"`
+	Sessions          int `key:"sessions" empty:"refused" doc:"maximum number of sessions of a tenant, including those of offline clients; 0 means no limit"`
+	Subscriptions     int `key:"subscriptions" empty:"refused" doc:"maximum number of subscriptions of a tenant; 0 means no limit"`
+	QueuedBytes       int `key:"queued-bytes" empty:"refused" is:"bytes" doc:"maximum size of all queues of a tenant in bytes; 0 means no limit"`
+	RetainedMessages  int `key:"retained-messages" empty:"refused" doc:"maximum number of retained messages of a tenant; 0 means no limit"`
+	RetainedBytes     int `key:"retained-bytes" empty:"refused" is:"bytes" doc:"maximum size of a tenant's retained messages in bytes; 0 means no limit"`
+	DelayedMessages   int `key:"delayed-messages" empty:"refused" doc:"maximum number of delayed messages of a tenant; 0 means no limit"`
+	DelayedBytes      int `key:"delayed-bytes" empty:"refused" is:"bytes" doc:"maximum size of a tenant's delayed messages in bytes; 0 means no limit"`
+	MessagesPerSecond int `key:"messages-per-second" empty:"refused" doc:"messages per second above which a tenant's publishers are throttled; 0 means no limit"`
+	BytesPerSecond    int `key:"bytes-per-second" empty:"refused" is:"bytes" doc:"bytes per second above which a tenant's publishers are throttled; 0 means no limit"`
 }
 
 // namesTenants reports whether a key gives clients a tenant. Users can have one without such a key.
@@ -80,10 +81,12 @@ func outgoingFilters(s Settings) (filters []string, remedy string) {
 			filters = append(filters, o.Filters...)
 		}
 	case *MQTTBridge:
-		remedy = "add an entry to topics whose local-prefix begins with $shoal/tenant/"
+		remedy = "set all-tenants: true in its topics, or add an entry whose local-prefix starts " +
+			"with $shoal/tenant/"
 		for _, t := range b.Topics {
 			if t.Direction != "in" {
 				filters = append(filters, t.LocalPrefix+t.Filter)
+				allTenants = allTenants || t.AllTenants
 			}
 		}
 	}

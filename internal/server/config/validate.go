@@ -12,7 +12,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/ipnet"
 	"github.com/shoalmq/shoal/internal/base/redact"
-	"github.com/shoalmq/shoal/internal/base/redisurl"
+	"github.com/shoalmq/shoal/internal/base/redisconn"
 	"github.com/shoalmq/shoal/internal/base/textfile"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -59,13 +59,13 @@ func (l *Loaded) validate() error {
 	v.handshakes()
 	v.deviceTopics()
 	v.each("streams", l.Streams)
-	if l.Program.Cluster && l.IsNode() {
+	if l.IsNode {
 		v.cluster()
 	}
 	return joinMistakes(v.errs)
 }
 
-// responseInformation checks the template, which clients take for the beginning of a topic.
+// responseInformation checks the template, which clients take for the start of a topic.
 func (v *validator) responseInformation() {
 	sample := strings.NewReplacer("%%", "x", "%c", "x", "%u", "x").Replace(v.l.ResponseInformation)
 	if strings.Contains(sample, "%") {
@@ -82,7 +82,7 @@ func (v *validator) restore() {
 		v.bad("restore", "a witness gets its data from the other nodes; set it on one of those")
 	case l.Storage == "memory":
 		v.bad("restore", "it needs a storage that keeps the data; choose another one than memory")
-	case l.Program.Cluster && !l.Cluster.RaftBootstrap && !isStore(l.Restore):
+	case l.IsNode && !l.Cluster.RaftBootstrap && !isStore(l.Restore):
 		v.bad("restore", "set it only on the node with raft-bootstrap, and start that one first; "+
 			"or start the cluster without it, and use shoalctl restore")
 	}
@@ -145,13 +145,13 @@ func (v *validator) secrets() {
 func (v *validator) redis() {
 	l := v.l
 	v.hostPort("redis.options.addr", l.Redis.Options.Addr, "127.0.0.1:6379")
-	if v.given("redis.options.addr") && (l.StorageURL != "" || !l.StorageGiven()) {
+	if v.given("redis.options.addr") && (l.StorageURL != "" || !l.storageGiven()) {
 		v.warn("redis.options.addr", "it has no effect; it needs storage redis without storage-url")
 	}
 	if l.StorageURL == "" {
 		return
 	}
-	if _, err := redisurl.Parse(l.StorageURL); err != nil {
+	if _, err := redisconn.ParseURL(l.StorageURL); err != nil {
 		v.bad("storage-url", "%q is not the URL of a Redis server; %v", redact.URL(l.StorageURL), err)
 	}
 }
@@ -213,7 +213,7 @@ func (v *validator) listeners() {
 			"quic",
 		}, scheme) {
 			v.bad(path+".address",
-				"%q is not a URL; it must begin with tcp://, tls://, ws://, wss://, unix:// or quic://",
+				"%q is not a URL; it must start with tcp://, tls://, ws://, wss://, unix:// or quic://",
 				redact.URL(listener.Address))
 			continue
 		}

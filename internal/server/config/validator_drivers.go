@@ -117,12 +117,12 @@ func (v *validator) httpURL(path, text, tlsKey string) {
 		if tlsKey == "tls-enable" {
 			remedy = "set tls-enable to false"
 		}
-		v.bad(tlsKey, "%s begins with http://, so requests would be in plain text; write https:// "+
+		v.bad(tlsKey, "%s starts with http://, so requests would be in plain text; write https:// "+
 			"there, or %s", v.givenBy(path), remedy)
 	}
 }
 
-// clientTLS checks the files of the keys tls-cert, tls-key and tls-ca, which begin with prefix.
+// clientTLS checks the files of the keys tls-cert, tls-key and tls-ca, which start with prefix.
 func (v *validator) clientTLS(prefix, cert, key, ca string) {
 	if cert != "" && key != "" {
 		if _, err := textfile.ReadKeyPair(cert, key); err != nil {

@@ -9,7 +9,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/shoalmq/shoal/internal/base/secrets"
+	"github.com/shoalmq/shoal/internal/base/clusterapi"
 )
 
 // A value that comes from a variable may be a secret under any key, so it is shown as its name.
@@ -32,7 +32,7 @@ func (v *fromVariables) remember(f field, main bool, name, value string) {
 		return
 	}
 	value = strings.TrimSpace(value)
-	if len(value) < shortestMasked || value == secrets.None {
+	if len(value) < shortestMasked || value == clusterapi.NoSecret {
 		return
 	}
 	if v.names == nil {

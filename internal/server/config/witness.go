@@ -12,12 +12,13 @@ var forClients = []string{
 	"mqtt.tcp", "mqtt.ws", "mqtt.quic", "mqtt.tls", "mqtt.sources", "listeners", "auth", "sources",
 	"bridge-way", "bridge-path", "bridges", "rules", "delayed", "rewrites", "subscriptions",
 	"opentelemetry", "redis", "storage-url-file", "cluster.server-reference", "tenants", "streams",
+	"origin", "sparkplug",
 }
 
 // reduceToWitness takes from the settings of a witness what concerns clients. So the witness can
 // have the file of the other nodes, without the certificates and other files that it names.
 func (l *Loaded) reduceToWitness() {
-	if !l.Program.Cluster || !l.Cluster.Witness {
+	if !l.IsNode || !l.Cluster.Witness {
 		return
 	}
 	var defaults Config

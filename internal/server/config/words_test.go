@@ -76,22 +76,27 @@ func TestMistakesInSourcesAndBridges(t *testing.T) {
 		listener("sources: [f], mount-point: a/#"):                                  "mount point",
 		bridge(topic): "needs addresses",
 		bridge(to):    "needs topics",
-		bridge("addresses: 'mqtt://u:s3cret@a', " + topic):      "keys of their own",
-		bridge(to + "tls-ca: OTHER, " + topic):                  "mqtts://",
-		bridge(to + "version: 4, " + topic):                     "5, 3.1.1",
-		bridge(to + "topics: [{filter: a, direction: up}]"):     "out, in, both",
-		bridge(to + "topics: [{filter: a, remote-prefix: +/}]"): "wildcard",
-		bridge(to + "in-flight: 70000, " + topic):               "from 1 to 65535",
-		"\nbridges: {b: {type: kafka}}":                         "out, in or events-topic",
-		"\nbridges: {b: {type: webhook, url: 'https://a'}}":     "filters or events",
-		"\nstorage: sqlite":                                     "memory, disk, badger, redis",
-		"storage: disk\nstorage-way: 2":                         "set only that",
-		"storage-url: 'redis://a'\nstorage: disk":               "contradicts",
-		"\nopentelemetry: {address: 'collector:4317'}":          "https://",
-		"\nopentelemetry: {protocol: grpc}":                     "set address",
+		bridge("addresses: 'mqtt://u:s3cret@a', " + topic):                "keys of their own",
+		bridge(to + "tls-ca: OTHER, " + topic):                            "mqtts://",
+		bridge(to + "version: 4, " + topic):                               "5, 3.1.1",
+		bridge(to + "topics: [{filter: a, direction: up}]"):               "out, in, both",
+		bridge(to + "topics: [{filter: a, remote-prefix: +/}]"):           "wildcard",
+		bridge(to + "topics: [{filter: a, priority: high}]"):              "urgent, normal, bulk",
+		bridge(to + "topics: [{filter: a, direction: in, ring-age: 1h}]"): "only outgoing",
+		bridge(to + "topics: [{filter: $SYS/a, all-tenants: true}]"):      `without \$`,
+		bridge(to + "proxy: 'ftp://u:s3cret@a', " + topic):                "socks5://",
+		bridge("addresses: 'ws://a/mqtt', tls-ca: OTHER, " + topic):       "wss://",
+		bridge(to + "in-flight: 70000, " + topic):                         "from 1 to 65535",
+		"\nbridges: {b: {type: kafka}}":                                   "out, in or events-topic",
+		"\nbridges: {b: {type: webhook, url: 'https://a'}}":               "filters or events",
+		"\nstorage: sqlite":                            "memory, disk, badger, redis",
+		"storage: disk\nstorage-way: 2":                "set only that",
+		"storage-url: 'redis://a'\nstorage: disk":      "contradicts",
+		"\nopentelemetry: {address: 'collector:4317'}": "https://",
+		"\nopentelemetry: {protocol: grpc}":            "set address",
 	} {
 		path := file(t, strings.ReplaceAll(text, "OTHER", other))
-		_, err := config.Load(single, []string{"-conf", path}, []string{"EMPTY="}, new(bytes.Buffer))
+		_, err := config.Load([]string{"-conf", path}, []string{"EMPTY="}, new(bytes.Buffer))
 		if assert.Error(t, err, text) {
 			assert.Regexp(t, `yml:2:.*`+says, err.Error(), text)
 			assert.NotContains(t, err.Error(), "s3cret")
@@ -103,7 +108,7 @@ func TestPostgresWithSeveralHosts(t *testing.T) {
 	for _, hosts := range []string{"a:5432,b:5433", "a:5432,b", "a,b", "[::1]:5432,[::1],127.0.0.1"} {
 		const rest = "/db?target_session_attrs=read-write"
 		keys := "{type: postgres, password: 'a,b', url: 'postgres://u@" + hosts + rest + "'}"
-		load(t, single, []string{"-conf", file(t, "mqtt: {sources: s}\nsources: {s: "+keys+"}\nbridges: {b: "+keys+"}")})
+		load(t, []string{"-conf", file(t, "mqtt: {sources: s}\nsources: {s: "+keys+"}\nbridges: {b: "+keys+"}")})
 		b := config.PostgresBridge{URL: "postgres://u@" + hosts + rest, Password: "a@b"}
 		require.Equal(t, "postgres://u:a%40b@"+hosts+rest, b.DSN())
 	}
@@ -116,7 +121,7 @@ func TestStorageByName(t *testing.T) {
 		"memory": {"-conf", file(t, "storage: redis"), "-storage-way", "0"},
 		"redis":  {"-conf", file(t, "storage-url-file: "+file(t, "redis://:x@a\n"))},
 	} {
-		require.Equal(t, want, load(t, single, args).Storage)
+		require.Equal(t, want, load(t, args).Storage)
 	}
 }
 
@@ -132,7 +137,7 @@ func TestRemovedSettingsNameTheirReplacement(t *testing.T) {
 		{env: []string{"SHOAL_LIMITS_PER_TENANT_SESSIONS=1"}, want: "tenants.defaults"},
 		{env: []string{"SHOAL_LIMITS_TENANT_SEPARATOR=/"}, want: "a tenant"},
 	} {
-		_, err := config.Load(single, c.args, c.env, new(bytes.Buffer))
+		_, err := config.Load(c.args, c.env, new(bytes.Buffer))
 		require.ErrorContains(t, err, "was removed")
 		require.ErrorContains(t, err, c.want)
 	}
@@ -140,7 +145,7 @@ func TestRemovedSettingsNameTheirReplacement(t *testing.T) {
 
 func TestBadgerGetsNoWarning(t *testing.T) {
 	for _, args := range [][]string{{"-storage", "badger"}, {"-storage-way", "2"}} {
-		l := load(t, single, args)
+		l := load(t, args)
 		require.Equal(t, "badger", l.Storage)
 		require.Empty(t, l.Notes)
 	}
@@ -149,7 +154,7 @@ func TestBadgerGetsNoWarning(t *testing.T) {
 // Secrets come from the file, from other files and from variables, and are never printed.
 func TestChangedStreams(t *testing.T) {
 	with := func(text string) *config.Loaded {
-		return load(t, single, []string{"-conf", file(t, "streams: {"+text+"}")})
+		return load(t, []string{"-conf", file(t, "streams: {"+text+"}")})
 	}
 	one := with("a: {filters: [a]}")
 	require.Empty(t, config.Changed(one, with("a: {filters: [a]}")))
@@ -166,7 +171,7 @@ bridges:
   my-hub: {type: mqtt, addresses: "mqtt://a", client-id: c, topics: [{filter: a}]}
   hook: {type: webhook, url: "https://a/?token=s3cret", headers: {X-Key: "${KEY}"}, filters: a}
 `)
-	l, err := config.Load(single, []string{"-conf", conf},
+	l, err := config.Load([]string{"-conf", conf},
 		[]string{"KEY=s3cret", "SHOAL_BRIDGES_MY_HUB_PASSWORD=s3cret"}, new(bytes.Buffer))
 	require.NoError(t, err)
 	require.Empty(t, l.Notes)
@@ -220,10 +225,6 @@ func TestExamplesOfTheManual(t *testing.T) {
 	}
 	for _, text := range examples {
 		dir := t.TempDir()
-		program := single
-		if strings.Contains(text, "\ncluster:") {
-			program = node
-		}
 		require.NoError(t, fits(text), text)
 		for _, name := range regexp.MustCompile(`/etc/shoal/([\w.]+)`).FindAllStringSubmatch(text, -1) {
 			require.NoError(t, os.WriteFile(filepath.Join(dir, name[1]), []byte(secret), 0o600))
@@ -231,7 +232,7 @@ func TestExamplesOfTheManual(t *testing.T) {
 		if !strings.Contains(text, "listeners:") && strings.HasPrefix(text, "sources:") {
 			text += "mqtt: {sources: anonymous}\n"
 		}
-		_, err := config.Load(program, []string{"-conf", file(t, strings.ReplaceAll(text, "/etc/shoal", dir))},
+		_, err := config.Load([]string{"-conf", file(t, strings.ReplaceAll(text, "/etc/shoal", dir))},
 			[]string{"PASSWORD=x", "TOKEN=x"}, new(bytes.Buffer))
 		require.NoError(t, err, text)
 	}
@@ -248,10 +249,10 @@ func TestBridgesThatGetTheirMessagesBack(t *testing.T) {
 		"topics: [{filter: a/#, direction: both}], try-private: true",
 		"topics: [{filter: a/#}]",
 	} {
-		notes := strings.Join(load(t, single, conf(second)).Notes, "\n")
+		notes := strings.Join(load(t, conf(second)).Notes, "\n")
 		require.Regexp(t, `bridges.one.topics\[0\].*get them twice`, notes)
 	}
-	_, err := config.Load(single, conf("topics: [{filter: +/b, direction: both}]"), nil,
+	_, err := config.Load(conf("topics: [{filter: +/b, direction: both}]"), nil,
 		new(bytes.Buffer))
 	require.ErrorContains(t, err, "it and the bridge one both get their messages back")
 }

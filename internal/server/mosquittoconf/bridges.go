@@ -193,7 +193,10 @@ func (c *converter) bridgeTopics(s *section, b *bridge) {
 func (c *converter) noteEchoes(written []*line, lines []bridgeTopic) {
 	entries := make([]config.BridgeTopic, len(lines))
 	for i, t := range lines {
-		entries[i] = config.BridgeTopic(t)
+		entries[i] = config.BridgeTopic{
+			Filter: t.Filter, Direction: t.Direction, QoS: t.QoS,
+			LocalPrefix: t.LocalPrefix, RemotePrefix: t.RemotePrefix,
+		}
 	}
 	circulates := slices.ContainsFunc(c.echoing, func(earlier []config.BridgeTopic) bool {
 		return config.EchoesAgain(entries, earlier) || config.EchoesAgain(earlier, entries)
@@ -204,7 +207,7 @@ func (c *converter) noteEchoes(written []*line, lines []bridgeTopic) {
 		case !t.ReturnsBy(entries...):
 		case circulates:
 			c.refuse(written[i], "with try_private false, this bridge and an earlier one both get "+
-				"their messages back, and could pass them to each other for ever; set try_private "+
+				"their messages back, and could pass them to each other forever; set try_private "+
 				"true or bridge_protocol_version mqttv50, or use different local prefixes")
 		default:
 			c.note(written[i], "with try_private false, the other broker sends these messages back "+

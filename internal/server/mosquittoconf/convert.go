@@ -31,7 +31,7 @@ type Options struct {
 
 // Result is a converted configuration.
 type Result struct {
-	// Notes say what is different, and what to do. Each begins with its place, if it has one.
+	// Notes say what is different, and what to do. Each starts with its place, if it has one.
 	Notes []string
 	// Files are further files that the settings need in Options.Dir, by their names.
 	Files map[string][]byte

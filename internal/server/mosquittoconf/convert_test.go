@@ -166,7 +166,7 @@ func TestBridgeThatEchoesIsNotedAtItsLine(t *testing.T) {
 		require.NoError(t, err)
 		require.NotContains(t, text, "try_private")
 		_, err = convert(t, bridge+lines+second+lines)
-		require.ErrorContains(t, err, "could pass them to each other for ever")
+		require.ErrorContains(t, err, "could pass them to each other forever")
 	}
 	text, err := convert(t, bridge+"topic a/# out;topic b/# in")
 	require.NoError(t, err)

@@ -124,7 +124,7 @@ var harmless = map[string]string{
 		"start it once with clean-start",
 	"bridge_bind_address":    "the system chooses the address; add a route for the other broker",
 	"bridge_max_packet_size": "with version 5, the bridge keeps to the other broker's own limit",
-	"local_cleansession":     "a bridge always keeps its messages while the other broker is away",
+	"local_cleansession":     "a bridge always keeps its messages while the other broker is offline",
 	"local_password":         noLocalUser, "local_username": noLocalUser,
 	"idle_timeout": alwaysOn, "threshold": alwaysOn, "restart_timeout": alwaysOn,
 	"round_robin": "the bridge tries its addresses in turn, and stays with the one that works",

@@ -9,7 +9,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/ipnet"
 )
 
-// oneValue begins the remarks on a directive of listeners that Shoal has for the whole broker.
+// oneValue starts the remarks on a directive of listeners that Shoal has for the whole broker.
 const oneValue = "Shoal has one value for all listeners"
 
 // oldestVersions has the sets of MQTT versions that Shoal can accept, with the oldest of each.

@@ -99,7 +99,7 @@ type sections struct {
 	perListener, hasSecurity bool
 }
 
-// read reads a file. Each file begins with the default listener and without a bridge, and an
+// read reads a file. Each file starts with the default listener and without a bridge, and an
 // included file changes neither for the main file.
 func (c *converter) read(path string, main bool) error {
 	text, err := textfile.Read(path)

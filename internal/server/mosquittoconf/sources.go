@@ -48,7 +48,7 @@ func (c *converter) sourceOf(listener *section, tls *listenerTLS, isLocal bool) 
 	case allowAnonymous && s.ACLFile != "":
 		s.Type = anonymous
 		s.TrustUserNames = true
-		c.note(security.peek("acl_file"), "without a password_file, a client gets the rights of "+
+		c.note(security.peek("acl_file"), "without a password_file, a client gets the permissions of "+
 			"any user whose name it sends, as in mosquitto; trust-user-names: false ends that")
 		return c.addSource("guests", s)
 	case !allowAnonymous && security.peek("auth_plugin") == nil: // a plugin is refused by itself

@@ -171,7 +171,7 @@ func (a *access) closeExcept(other *access) (err error) {
 }
 
 // believes reports whether an anonymous source passes on the user name that a client sends. Where
-// the name could give rights, or look like that of a verified user, it must be asked for.
+// the name could give permissions, or look like that of a verified user, it must be asked for.
 func (a *access) believes(s *userSource) bool {
 	f, ok := s.Settings.(*config.AnonymousSource)
 	return ok && (f.TrustUserNames || a.open && s.rights == nil)

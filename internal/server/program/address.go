@@ -20,10 +20,10 @@ type Port struct {
 	UDP     bool   // the program listens on UDP as well as on TCP
 }
 
-// CheckPorts returns an error if the program cannot listen on one of the ports, or if two of them
+// checkPorts returns an error if the program cannot listen on one of the ports, or if two of them
 // are the same. It is called before anything is started or written, and its errors name the flag to
 // change.
-func CheckPorts(ctx context.Context, ports []Port) error {
+func checkPorts(ctx context.Context, ports []Port) error {
 	if err := checkCollisions(ports); err != nil {
 		return err
 	}

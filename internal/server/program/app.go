@@ -24,7 +24,6 @@ import (
 	"github.com/shoalmq/shoal/internal/base/release"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/internal/server/config"
-	"github.com/shoalmq/shoal/internal/server/datadir"
 	"github.com/shoalmq/shoal/storage/redis"
 	"github.com/shoalmq/shoal/tenants"
 )
@@ -35,7 +34,7 @@ type Streams struct {
 	Out, Err io.Writer
 }
 
-// App is a program that has loaded its settings.
+// App is the server when it has loaded its settings.
 type App struct {
 	*config.Loaded
 	Streams
@@ -63,22 +62,21 @@ type App struct {
 	mayCreate func() error // for cluster.Config
 }
 
-// Create creates the same broker as the function serve of [Main], but does not start it.
-type Create func(a *App) (*shoal.Broker, error)
+// Shoal is the program cmd/shoal, and returns its exit status. It is here so that tests can link
+// it.
+func Shoal(args []string) int {
+	return runWith(args, Streams{In: os.Stdin, Out: os.Stdout, Err: os.Stderr})
+}
 
-// Main runs a program and returns its exit status. It loads the settings from args and the
-// environment, and carries out the command in them, such as -version. If there is no command, it
-// calls serve with a context that ends at the first SIGINT or SIGTERM. The commands -check and
-// -print-config call create.
-func Main(p config.Program, args []string, s Streams, create Create,
-	serve func(ctx context.Context, a *App) error,
-) int {
-	return Run(p.Name, s.Err, func(ctx context.Context) error {
+// runWith loads the settings from args and the environment, and carries out the command in them,
+// such as -version. If there is no command, it serves clients until the first SIGINT or SIGTERM.
+func runWith(args []string, s Streams) int {
+	return Run("shoal", s.Err, func(ctx context.Context) error {
 		// SIGHUP would end a program that is still starting. It waits here until watch reloads.
 		hangups := make(chan os.Signal, 1)
 		signal.Notify(hangups, syscall.SIGHUP)
 		defer signal.Stop(hangups)
-		l, err := config.Load(p, args, os.Environ(), s.Err)
+		l, err := config.Load(args, os.Environ(), s.Err)
 		if err != nil {
 			return err
 		}
@@ -92,11 +90,11 @@ func Main(p config.Program, args []string, s Streams, create Create,
 		a := &App{Loaded: l, Streams: s, args: args, hangups: hangups, inForce: l}
 		switch l.Command {
 		case config.CheckCommand:
-			return l.Masked(a.check(create))
+			return l.Masked(a.check())
 		case config.PrintCommand:
-			return l.Masked(a.print(create))
+			return l.Masked(a.print())
 		}
-		return l.Masked(a.run(ctx, serve))
+		return l.Masked(a.run(ctx))
 	})
 }
 
@@ -126,9 +124,9 @@ func hashPassword(s Streams, forSCRAM bool) error {
 }
 
 // check checks the settings and the files that they name, and writes the result.
-func (a *App) check(create Create) error {
+func (a *App) check() error {
 	var warnings strings.Builder
-	if _, err := a.tryCreate(create, &warnings); err != nil {
+	if _, err := a.tryCreate(&warnings); err != nil {
 		return err
 	}
 	if err := checkDataPlaces(a.Loaded); err != nil {
@@ -136,7 +134,7 @@ func (a *App) check(create Create) error {
 	}
 	notes := a.leftBehind(a.Data())
 	switch err := a.checkIgnored(context.Background(), a.Data()); {
-	case err != nil && !a.Program.Cluster:
+	case err != nil && !a.IsNode:
 		return err
 	case err != nil && (a.Cluster.RaftBootstrap || a.Cluster.RaftExpect > 0):
 		notes = []string{err.Error()} // the node may still join a cluster
@@ -154,13 +152,17 @@ func (a *App) check(create Create) error {
 
 // tryCreate creates the broker, which is not to be started. It writes the warnings about the
 // files of users to warnings.
-func (a *App) tryCreate(create Create, warnings io.Writer) (b *shoal.Broker, err error) {
+func (a *App) tryCreate(warnings io.Writer) (b *shoal.Broker, err error) {
 	a.Log = slog.New(warningLines{warnings})
 	if err := a.prepare(); err != nil {
 		return nil, err
 	}
 	a.Log = slog.New(slog.DiscardHandler)
 	defer func() { err = errors.Join(err, a.auth.close()) }()
+	create := createSingle
+	if a.IsNode {
+		create = createNode
+	}
 	b, err = create(a)
 	if err != nil {
 		return nil, &config.UsageError{Err: err}
@@ -205,7 +207,7 @@ func (a *App) prepare() (err error) {
 	return nil
 }
 
-func (a *App) run(ctx context.Context, serve func(ctx context.Context, a *App) error) (err error) {
+func (a *App) run(ctx context.Context) (err error) {
 	a.logging, err = newLogging(a.Loaded, a.Err)
 	if err != nil {
 		return err
@@ -239,7 +241,10 @@ func (a *App) run(ctx context.Context, serve func(ctx context.Context, a *App) e
 		}
 		defer stop()
 	}
-	return serve(ctx, a)
+	if a.IsNode {
+		return runNode(ctx, a)
+	}
+	return runSingle(ctx, a)
 }
 
 // checkPlaces checks the ports for clients before anything is started or written.
@@ -254,7 +259,7 @@ func (a *App) checkPlaces(ctx context.Context) error {
 			ports = append(ports, port)
 		}
 	}
-	return CheckPorts(ctx, ports)
+	return checkPorts(ctx, ports)
 }
 
 // Start starts a broker and opens the listeners in the configuration. If a listener cannot be
@@ -307,9 +312,9 @@ func (a *App) advise(err error) error {
 	return fmt.Errorf("%w; see -redis and -redis-pass, or redis.options in the file", err)
 }
 
-// Greet logs the version, the authentication, the storage, the bridges and all warnings about the
+// greet logs the version, the authentication, the storage, the bridges and all warnings about the
 // configuration, before anything is started. where describes the storage.
-func (a *App) Greet(where string, attrs ...any) {
+func (a *App) greet(where string, attrs ...any) {
 	a.Log.Info("shoal initializing", append(attrs, "version", shoal.Version())...)
 	if len(a.Dead) > 0 {
 		keys := make([]string, 0, len(a.Dead))
@@ -359,7 +364,7 @@ func (a *App) link(l config.Link) {
 	if err == nil {
 		err = os.Symlink(l.Data, l.Place)
 	}
-	if datadir.Same(l.Place, l.Data) { // another node may have been faster
+	if config.SameFile(l.Place, l.Data) { // another node may have been faster
 		a.Log.Info("the data is in the working directory, and a link leads there", "key", l.Key,
 			"data", l.Data, "link", l.Place)
 		return

@@ -16,8 +16,7 @@ import (
 	"github.com/shoalmq/shoal/auth/password"
 	"github.com/shoalmq/shoal/auth/scram"
 	"github.com/shoalmq/shoal/auth/source"
-	"github.com/shoalmq/shoal/internal/broker/rights"
-	"github.com/shoalmq/shoal/internal/broker/sharerules"
+	brokeraccess "github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/server/config"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -63,10 +62,13 @@ type admission struct {
 // Unwrap returns the Principal that the source has returned.
 func (a *admission) Unwrap() *shoal.Principal { return a.principal }
 
-// IsFindable implements rights.Login. FindPrincipal does not know what a listener has added.
+// IsFindable implements access.Login. FindPrincipal does not know what a listener has added.
 func (a *admission) IsFindable(*shoal.Principal) bool {
-	return a.tenant == "" && a.mount == "" && rights.IsFindable(a.principal, a.principal.Data)
+	return a.tenant == "" && a.mount == "" && brokeraccess.IsFindable(a.principal, a.principal.Data)
 }
+
+// IsUnverified tells the broker whether the source has accepted the client without a check.
+func (a *admission) IsUnverified() bool { return brokeraccess.IsUnverified(a.principal.Data) }
 
 func newAuthenticator(l *config.Loaded, sockets systemdSockets, log *slog.Logger,
 ) (*authenticator, error) {
@@ -78,7 +80,8 @@ func newAuthenticator(l *config.Loaded, sockets systemdSockets, log *slog.Logger
 	return au, err
 }
 
-// enforce puts a in force. The broker must ask for rights before a client with rules can connect.
+// enforce puts a in force. The broker must ask for permissions before a client with rules can
+// connect.
 func (au *authenticator) enforce(a *access) {
 	if !a.allowsAllTopics() {
 		au.restricts.Store(true)
@@ -320,8 +323,8 @@ func (au *authenticator) Authorize(ctx context.Context, r *shoal.AccessRequest) 
 	if s == nil {
 		return errSourceChanged
 	}
-	g := sharerules.Group{Tenant: r.Principal.Tenant, ShareName: r.Group}
-	return sharerules.Guard(ctx, au, g, func(ctx context.Context) error {
+	g := brokeraccess.Group{Tenant: r.Principal.Tenant, ShareName: r.Group}
+	return brokeraccess.GuardGroups(ctx, au, g, func(ctx context.Context) error {
 		if s.rights == nil {
 			return nil
 		}
@@ -329,19 +332,21 @@ func (au *authenticator) Authorize(ctx context.Context, r *shoal.AccessRequest) 
 	})
 }
 
-// StateOf implements sharerules.Rules. A source counts in the tenants that its listeners lead to.
-func (au *authenticator) StateOf(ctx context.Context, g sharerules.Group) (state sharerules.State) {
+// StateOf implements access.GroupRules. A source counts in the tenants that its listeners lead to.
+func (au *authenticator) StateOf(ctx context.Context,
+	g brokeraccess.Group,
+) (state brokeraccess.GroupState) {
 	a := au.now.Load()
-	tenantless := sharerules.Group{ShareName: g.ShareName}
+	tenantless := brokeraccess.Group{ShareName: g.ShareName}
 	for _, e := range a.entries {
 		if e.Tenant != "" && e.Tenant != g.Tenant {
 			continue
 		}
 		for _, name := range e.Sources {
 			rules := a.source(name).owner().rights
-			state = max(state, sharerules.StateIn(ctx, rules, g))
+			state = max(state, brokeraccess.GroupStateIn(ctx, rules, g))
 			if e.Tenant != "" { // users without a tenant get that of the listener
-				state = max(state, sharerules.StateIn(ctx, rules, tenantless))
+				state = max(state, brokeraccess.GroupStateIn(ctx, rules, tenantless))
 			}
 		}
 	}

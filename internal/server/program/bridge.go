@@ -45,6 +45,7 @@ func bridgeToMQTT(name string, f *config.MQTTBridge) (_ shoal.Bridge, err error)
 		TryPrivate: f.TryPrivate, CleanStart: f.CleanStart, KeepAlive: f.KeepAlive,
 		SessionExpiry: f.SessionExpiry, TLSCommonName: f.TLSCommonName,
 		StateTopic: f.StateTopic, LocalStateTopic: f.LocalStateTopic, InFlight: f.InFlight,
+		Proxy: f.Proxy,
 	}
 	if f.Password != "" {
 		cfg.Password = []byte(f.Password)
@@ -64,6 +65,8 @@ func bridgeToMQTT(name string, f *config.MQTTBridge) (_ shoal.Bridge, err error)
 		rule := mqtt.Rule{
 			Filter: t.Filter, LocalPrefix: t.LocalPrefix, RemotePrefix: t.RemotePrefix,
 			QoS: packets.QoS(t.QoS), QoS0: t.QoS == 0, //nolint:gosec // 0 to 2
+			AllTenants: t.AllTenants, Priority: mqtt.Priority(t.Priority),
+			RingBytes: t.RingBytes, RingAge: t.RingAge, LatestOnly: t.LatestOnly,
 		}
 		if t.Direction != "in" {
 			cfg.Out = append(cfg.Out, rule)
@@ -101,6 +104,7 @@ func bridgeToPostgres(name string, f *config.PostgresBridge) (_ shoal.Bridge, er
 		Name: name, DSN: f.DSN(), Filters: f.Filters, AllTenants: f.AllTenants, Table: f.Table,
 		DeadLetterTopic: f.DeadLetterTopic, Batch: f.Batch, BatchBytes: f.BatchBytes,
 		Linger: cmp.Or(f.Linger, -1), QueuedBytes: f.QueuedBytes, Timeout: f.Timeout,
+		DedupWindow: f.DedupWindow,
 	}
 	for _, c := range f.Columns {
 		cfg.Columns = append(cfg.Columns, postgres.Column(c))

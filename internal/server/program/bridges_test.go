@@ -11,7 +11,7 @@ import (
 )
 
 func TestServerWantsOnlyTheDropsOfItsBridges(t *testing.T) {
-	l, err := config.Load(config.Program{Name: "shoal", Either: true}, []string{"-conf", withFiles(t, `
+	l, err := config.Load([]string{"-conf", withFiles(t, `
 bridges:
   receipts: {type: webhook, url: "http://127.0.0.1:1", delivery-filters: [commands/#]}
 `)}, nil, io.Discard)

@@ -39,9 +39,8 @@ func freeAddress(t *testing.T) string { return fmt.Sprint("127.0.0.1:", testport
 func check(t *testing.T, conf string, files ...string) (status int, output string) {
 	t.Helper()
 	var out strings.Builder
-	status = Main(config.Program{Name: "shoal", Either: true},
-		[]string{"-check", "-conf", withFiles(t, conf, files...)}, Streams{Out: &out, Err: &out},
-		createEither, nil)
+	status = runWith([]string{"-check", "-conf", withFiles(t, conf, files...)},
+		Streams{Out: &out, Err: &out})
 	return status, out.String()
 }
 
@@ -116,7 +115,7 @@ rules:
   - {name: r, filters: a, actions: [{topic: b, payload: '"${KEY}"'}]}
   - {name: s, filters: a, actions: [{topic: c, payload: 'int("${KEY}" + payload)'}]}
 `)
-	l, err := config.Load(config.Program{Name: "shoal"}, []string{"-conf", conf}, os.Environ(), io.Discard)
+	l, err := config.Load([]string{"-conf", conf}, os.Environ(), io.Discard)
 	require.NoError(t, err)
 	logFile, err := os.Create(filepath.Join(t.TempDir(), "log"))
 	require.NoError(t, err)
@@ -126,7 +125,7 @@ rules:
 	require.NoError(t, err)
 	a.Log = a.logging.Logger
 	require.NoError(t, a.prepare())
-	b, err := CreateSingle(a)
+	b, err := createSingle(a)
 	require.NoError(t, err)
 	ctx, stop := context.WithCancel(t.Context())
 	require.NoError(t, a.Start(ctx, b))

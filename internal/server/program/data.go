@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"log/slog"
 	"maps"
 	"os"
 	"path/filepath"
@@ -13,9 +12,9 @@ import (
 	"github.com/shoalmq/shoal/internal/server/config"
 )
 
-// DataDir returns the directory for data. It creates dir if necessary, or a temporary directory if
+// dataDir returns the directory for data. It creates dir if necessary, or a temporary directory if
 // dir is empty. remove deletes the directory if it is temporary, and otherwise does nothing.
-func DataDir(dir string) (path string, remove func() error, err error) {
+func dataDir(dir string) (path string, remove func() error, err error) {
 	if dir == "" {
 		path, err = os.MkdirTemp("", "shoal-")
 		if err != nil {
@@ -29,21 +28,11 @@ func DataDir(dir string) (path string, remove func() error, err error) {
 	return dir, func() error { return nil }, nil
 }
 
-// SayStorage logs the directory of the data. flagValue is the value of -data-dir.
-func SayStorage(log *slog.Logger, flagValue, dir string) {
-	if flagValue == "" {
-		log.Info("the data is temporary and is deleted when the program ends; -data-dir keeps it",
-			"dir", dir)
-		return
-	}
-	log.Info("storage", "dir", dir)
-}
-
 // checkDataPlaces returns an error for each directory that the start would have to write to, and
 // cannot.
 func checkDataPlaces(l *config.Loaded) error {
 	places := map[string]string{"data-dir": l.Data()}
-	if l.Program.Cluster {
+	if l.IsNode {
 		places["cluster.raft-dir"] = l.Cluster.RaftDir
 	} else if fileIn[l.Storage] != "" {
 		places["storage-path"] = l.StoragePath
@@ -54,7 +43,7 @@ func checkDataPlaces(l *config.Loaded) error {
 		if info, err := os.Stat(path); err == nil {
 			// The store of an earlier release is a file. Other data needs nothing new in data-dir.
 			isStoreElsewhere := l.StoragePath+l.Cluster.RaftDir != "" ||
-				!l.Program.Cluster && fileIn[l.Storage] == ""
+				!l.IsNode && fileIn[l.Storage] == ""
 			if key == "storage-path" && !info.IsDir() ||
 				key == "data-dir" && info.IsDir() && isStoreElsewhere {
 				continue

@@ -15,8 +15,8 @@ import (
 
 // print writes the settings. It creates the broker to know its limits. If that fails, print returns
 // the error after it has written the settings.
-func (a *App) print(create Create) error {
-	b, err := a.tryCreate(create, io.Discard)
+func (a *App) print() error {
+	b, err := a.tryCreate(io.Discard)
 	values := effective(a.Loaded, b)
 	if ip, err := a.AdvertiseIP(context.Background()); err == nil && ip != "" {
 		values["cluster.advertise-addr"] = ip
@@ -38,7 +38,7 @@ func effective(l *config.Loaded, b *shoal.Broker) map[string]string {
 		slices.Index([]string{storeMemory, storeDisk, storeBadger, storeRedis}, l.Storage))
 	if l.Durability == "" {
 		set("durability", shoal.DurabilityQuorum)
-		if l.Program.Cluster && l.Storage != storeMemory && l.Storage != storeRedis {
+		if l.IsNode && l.Storage != storeMemory && l.Storage != storeRedis {
 			set("durability", shoal.DurabilityFsync)
 		}
 	}
@@ -73,14 +73,14 @@ func effective(l *config.Loaded, b *shoal.Broker) map[string]string {
 func effectivePlaces(l *config.Loaded, set func(key string, value any)) {
 	dir := l.Data()
 	c := &l.Cluster
-	inLog := l.Program.Cluster && l.Storage != storeMemory && !c.Disposable
+	inLog := l.IsNode && l.Storage != storeMemory && !c.Disposable
 	if l.Storage != storeMemory && !c.Disposable {
 		set("data-dir", dir)
 	}
 	if inLog && c.RaftDir == "" {
 		set("cluster.raft-dir", filepath.Join(dir, c.NodeName, "raft"))
 	}
-	if name := fileIn[l.Storage]; !l.Program.Cluster && l.StoragePath == "" && name != "" {
+	if name := fileIn[l.Storage]; !l.IsNode && l.StoragePath == "" && name != "" {
 		set("storage-path", filepath.Join(dir, name))
 	}
 	if c.AdvertiseAddr == "" {

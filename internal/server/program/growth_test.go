@@ -9,9 +9,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/testkit/alone"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 )
 
 func TestGrowthOfCheck(t *testing.T) {
+	longtest.Only(t, "it checks files with thousands of lines")
 	if alone.Rerun(t) {
 		return
 	}

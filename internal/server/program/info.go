@@ -18,7 +18,7 @@ import (
 	"github.com/shoalmq/shoal/admin"
 	"github.com/shoalmq/shoal/auth/builtin"
 	"github.com/shoalmq/shoal/internal/server/config"
-	"github.com/shoalmq/shoal/internal/transport/pending"
+	"github.com/shoalmq/shoal/internal/transport/listen"
 	"github.com/shoalmq/shoal/listen/certs"
 )
 
@@ -146,12 +146,12 @@ func (a *App) adminConfig(cfg admin.Config) admin.Config {
 }
 
 func (a *App) createToken() error {
-	dir, remove, err := DataDir(a.dir) // a temporary one if the data is only in memory
+	dir, remove, err := dataDir(a.dir) // a temporary one if the data is only in memory
 	if err != nil {
 		return err
 	}
 	a.info.cleanups = append(a.info.cleanups, func() { _ = remove() })
-	token, path, err := OwnToken(dir, a.Log)
+	token, path, err := ownToken(dir, a.Log)
 	if err == nil {
 		a.info.own = []admin.Token{token}
 		a.tokenFile = path
@@ -206,9 +206,9 @@ func (i *info) serve(l net.Listener, h http.Handler, log *slog.Logger) {
 }
 
 // limitConnections returns a ConnState that limits the connections of a server. One that is idle
-// makes room for a new one. ctx must end before the server can.
+// makes space for a new one. ctx must end before the server can.
 func limitConnections(ctx context.Context) func(net.Conn, http.ConnState) {
-	var limit pending.Limit
+	var limit listen.Pending
 	return func(c net.Conn, state http.ConnState) {
 		switch state {
 		case http.StateNew:

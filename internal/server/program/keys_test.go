@@ -23,7 +23,7 @@ func TestLogIsRotated(t *testing.T) {
 	conf := filepath.Join(dir, "x.yml")
 	require.NoError(t, os.WriteFile(conf, []byte("log: {output: 1, filename: "+dir+
 		"/all.log, maxsize: 1, max-backups: 1, max-age: 3, compress: true}\n"), 0o600))
-	l, err := config.Load(config.Program{Name: "single"}, []string{"-conf", conf}, nil,
+	l, err := config.Load([]string{"-conf", conf}, nil,
 		new(bytes.Buffer))
 	require.NoError(t, err)
 	log, err := newLogging(l, new(bytes.Buffer))
@@ -69,7 +69,7 @@ func TestDashboardUsers(t *testing.T) {
 // The level and the form of the log by the flags of comqtt's older releases.
 func TestOlderLogFlags(t *testing.T) {
 	var said bytes.Buffer
-	l, err := config.Load(config.Program{Name: "single"}, []string{"-env", "1", "-level", "2"}, nil,
+	l, err := config.Load([]string{"-env", "1", "-level", "2"}, nil,
 		&said)
 	require.NoError(t, err)
 	log, err := newLogging(l, &said)
@@ -101,7 +101,7 @@ func TestResponseInformationStaysWithinItsClient(t *testing.T) {
 func TestKeysThatTheNodesCompare(t *testing.T) {
 	common := func(keys string) map[string]string {
 		conf := withFiles(t, "bridges:\n  history: {type: postgres, filters: [a], "+keys+"}\n")
-		l, err := config.Load(config.Program{Name: "shoal", Either: true}, []string{"-conf", conf}, nil, new(bytes.Buffer))
+		l, err := config.Load([]string{"-conf", conf}, nil, new(bytes.Buffer))
 		require.NoError(t, err)
 		return l.Common()
 	}

@@ -12,10 +12,9 @@ import (
 	"strings"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/base/clusterapi"
 	"github.com/shoalmq/shoal/internal/server/config"
-	"github.com/shoalmq/shoal/internal/server/datadir"
 	"github.com/shoalmq/shoal/internal/store/kv/diskstore"
-	"github.com/shoalmq/shoal/internal/store/logdir"
 )
 
 // A directory for data may hold what the program does not use with its present settings: the store
@@ -31,20 +30,20 @@ func (a *App) leftBehind(dir string) (notes []string) {
 		return nil
 	}
 	user := "this broker"
-	if a.Program.Cluster {
+	if a.IsNode {
 		user = "node " + a.Cluster.NodeName
 	}
 	for _, kind := range []string{storeDisk, storeBadger} {
 		path := filepath.Join(dir, fileIn[kind])
 		if storeKind(path) == "" || a.usesStore(dir, path) || exists(path+takenSuffix) ||
-			datadir.Same(path, a.Restore) {
+			config.SameFile(path, a.Restore) {
 			continue
 		}
 		notes = append(notes, fmt.Sprintf("%s does not use the users, sessions and retained messages "+
 			"that a single broker has left in %s: start it once with -restore %[2]s to bring them "+
 			"along, or move that away", user, path))
 	}
-	if a.Program.Cluster {
+	if a.IsNode {
 		return notes
 	}
 	for _, log := range a.logs(dir) {
@@ -59,21 +58,21 @@ func (a *App) leftBehind(dir string) (notes []string) {
 
 // logs returns the replicated logs in dir, and those that cluster.raft-dir would name if this node
 // had another name.
-func (a *App) logs(dir string) []logdir.Log {
-	logs := slices.Concat(logdir.In(dir, "raft"), logdir.In(dir, ""),
-		logdir.OfOtherNames(a.Cluster.RaftDir, a.Cluster.NodeName))
-	slices.SortFunc(logs, func(a, b logdir.Log) int { return strings.Compare(a.Dir, b.Dir) })
+func (a *App) logs(dir string) []clusterapi.LogDir {
+	logs := slices.Concat(clusterapi.LogsIn(dir, "raft"), clusterapi.LogsIn(dir, ""),
+		clusterapi.LogsOfOtherNames(a.Cluster.RaftDir, a.Cluster.NodeName))
+	slices.SortFunc(logs, func(a, b clusterapi.LogDir) int { return strings.Compare(a.Dir, b.Dir) })
 	return slices.Compact(logs)
 }
 
 // checkIgnored returns an error if a single broker, or a cluster that this node creates, would
-// begin empty although dir has data.
+// start empty although dir has data.
 func (a *App) checkIgnored(ctx context.Context, dir string) error {
 	if dir == "" || a.Storage == storeMemory || a.Cluster.Disposable || a.hasOwnFiles(dir) {
 		return nil
 	}
 	notes := a.leftBehind(dir)
-	if a.Program.Cluster {
+	if a.IsNode {
 		for _, log := range a.logs(dir) {
 			notes = append(notes, fmt.Sprintf("%s has the data of a cluster: use -node-name %s if "+
 				"this node was renamed; to join that cluster, start its nodes and name them in "+
@@ -85,7 +84,7 @@ func (a *App) checkIgnored(ctx context.Context, dir string) error {
 		return nil
 	}
 	what := "this broker does not start empty"
-	if a.Program.Cluster {
+	if a.IsNode {
 		what = "node " + a.Cluster.NodeName + " does not create an empty cluster"
 	}
 	return fmt.Errorf("%s beside data that it would ignore\n%s", what, strings.Join(notes, "\n"))
@@ -93,8 +92,8 @@ func (a *App) checkIgnored(ctx context.Context, dir string) error {
 
 // hasOwnFiles reports whether the store of this broker, or the log of this node, is on the disk.
 func (a *App) hasOwnFiles(dir string) bool {
-	if a.Program.Cluster {
-		return logdir.Has(logDir(a.Loaded, dir))
+	if a.IsNode {
+		return clusterapi.HasLog(logDir(a.Loaded, dir))
 	}
 	return fileIn[a.Storage] != "" && storeKind(singlePath(a.Loaded, dir)) != ""
 }
@@ -128,10 +127,10 @@ func exists(path string) bool {
 
 // usesStore reports whether path is the store of this program, whose directory for data is dir.
 func (a *App) usesStore(dir, path string) bool {
-	if a.Program.Cluster || fileIn[a.Storage] == "" {
+	if a.IsNode || fileIn[a.Storage] == "" {
 		return false
 	}
-	return datadir.Same(singlePath(a.Loaded, dir), path)
+	return config.SameFile(singlePath(a.Loaded, dir), path)
 }
 
 // storeKind returns the storage of a single broker that has written path, or "" if none has.

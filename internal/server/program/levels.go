@@ -26,7 +26,7 @@ func (b between) WithGroup(name string) slog.Handler {
 	return between{b.Handler.WithGroup(name), b.from, b.to}
 }
 
-// AtLeast returns a logger that passes messages of the given level and above to the handler of l.
-func AtLeast(l *slog.Logger, level slog.Level) *slog.Logger {
+// atLeast returns a logger that passes messages of the given level and above to the handler of l.
+func atLeast(l *slog.Logger, level slog.Level) *slog.Logger {
 	return slog.New(between{l.Handler(), level, slog.LevelError + 1000})
 }

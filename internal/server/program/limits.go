@@ -47,7 +47,8 @@ func (a *App) isLimit(key string, fresh *config.Loaded) bool {
 	return strings.HasPrefix(key, "limits.") || strings.HasPrefix(key, "tenants.defaults.")
 }
 
-// limitConnections applies the limits for connections, also those of the open listeners.
+// limitConnections applies the limits for connections, including those of the open
+// listeners.
 func (a *App) limitConnections(b *shoal.Broker, l *config.Loaded) error {
 	limits := connectionLimits(&l.Limits)
 	limits.Listeners = make(map[string]shoal.ConnectionLimit)

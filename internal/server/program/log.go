@@ -11,12 +11,6 @@ import (
 	"github.com/lmittmann/tint"
 )
 
-// NewLogger returns a logger that writes messages of the given level and above to w, in the format
-// of the console.
-func NewLogger(w io.Writer, level slog.Leveler) *slog.Logger {
-	return slog.New(rewording{Handler: newHandler(w, "console", level), masks: new(masks)})
-}
-
 // newConsoleHandler returns a handler that writes each message on one line that is easy to read:
 // time, level, message, and the attributes as key=value.
 func newConsoleHandler(w io.Writer, level slog.Leveler, colour bool) slog.Handler {

@@ -31,7 +31,7 @@ func TestConsoleShowsTextAsText(t *testing.T) {
 
 func TestConsoleFormat(t *testing.T) {
 	var out strings.Builder
-	log := NewLogger(&out, slog.LevelInfo)
+	log := slog.New(newHandler(&out, "console", slog.LevelInfo))
 	log.Debug("hidden")
 	log.WithGroup("raft").Warn("one\ntwo", "term", 3, "peer", "", "error", errors.New("no route"))
 	require.Regexp(t, `^\d\d:\d\d:\d\d WRN one; two raft.term=3 raft.peer="" raft.error="no route"\n$`,

@@ -23,12 +23,14 @@ import (
 type commandLine struct {
 	args []string
 	env  []string // the NAME=VALUE before the command
-	file string   // the nearest YAML block above it on its page, which is the file of -conf
+	file string   // the nearest YAML block above it on its page, which is shoal.yml
+	page string   // the text of its page, which may name further files
 }
 
 var (
 	fencedBlock = regexp.MustCompile("(?s)```(\\w+)\n(.*?)```")
 	inlineCall  = regexp.MustCompile("`(shoal -[^`]+)`")
+	namedFile   = regexp.MustCompile("(?s)Save this as `([\\w.]+)`:\n\n```yaml\n(.*?)```")
 	assignment  = regexp.MustCompile(`^(\w+)="(.*)"$`)
 	serverCall  = regexp.MustCompile(`(?:^|\| |sudo -u shoal )((?:[A-Z_]+=\S+ )*)shoal (-[^#&|>]*)`)
 )
@@ -41,7 +43,7 @@ func commandLines(page string) (lines []commandLine) {
 			call := serverCall.FindStringSubmatch(line)
 			if call != nil {
 				args := strings.Fields(strings.ReplaceAll(call[2], "'", ""))
-				lines = append(lines, commandLine{args, strings.Fields(call[1]), file})
+				lines = append(lines, commandLine{args, strings.Fields(call[1]), file, page})
 			}
 		}
 	}
@@ -104,6 +106,9 @@ func (c commandLine) check(t *testing.T) (status int, output string) {
 	here := strings.NewReplacer("/etc/shoal", dir, "/var/lib/shoal", dir, "DIR/", "")
 	files := filesOfTheManual(t)
 	files["shoal.yml"] = here.Replace(c.file)
+	for _, named := range namedFile.FindAllStringSubmatch(c.page, -1) {
+		files[named[1]] = here.Replace(named[2])
+	}
 	for name, content := range files {
 		require.NoError(t, os.WriteFile(name, []byte(content), 0o600))
 	}
@@ -120,7 +125,7 @@ func (c commandLine) check(t *testing.T) (status int, output string) {
 	}
 	var out strings.Builder
 	streams := Streams{In: strings.NewReader("secret\n"), Out: &out, Err: &out}
-	status = Main(config.Program{Name: "shoal", Either: true}, args, streams, createEither, nil)
+	status = runWith(args, streams)
 	return status, out.String()
 }
 
@@ -128,7 +133,7 @@ func (c commandLine) check(t *testing.T) (status int, output string) {
 func TestCommandLinesOfTheManual(t *testing.T) {
 	paths, err := filepath.Glob("../../../docs/*.md")
 	require.NoError(t, err)
-	pages := map[string]string{"help": "```sh\n" + strings.ReplaceAll(shoalUsage, "\n  shoal", "\nshoal") + "```"}
+	pages := map[string]string{"help": "```sh\n" + strings.ReplaceAll(config.Usage, "\n  shoal", "\nshoal") + "```"}
 	for _, path := range append(paths, "../../../README.md") {
 		text, err := os.ReadFile(path) //nolint:gosec // of this repository
 		require.NoError(t, err)

@@ -34,7 +34,7 @@ func (c container) set(file string, limit any) {
 // startIn returns a program in a container, and its broker.
 func startIn(t *testing.T, c container, env ...string) (*App, *shoal.Broker) {
 	t.Helper()
-	l, err := config.Load(config.Program{Name: "shoal"}, nil, env, io.Discard)
+	l, err := config.Load(nil, env, io.Discard)
 	require.NoError(t, err)
 	a := &App{Loaded: l, inForce: l, Log: slog.New(slog.DiscardHandler)}
 	a.memory = newMemoryLimits(l, c)

@@ -17,14 +17,14 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/admin"
 	"github.com/shoalmq/shoal/cluster"
-	"github.com/shoalmq/shoal/internal/base/secrets"
+	"github.com/shoalmq/shoal/internal/base/clusterapi"
 	"github.com/shoalmq/shoal/internal/base/textfile"
 	"github.com/shoalmq/shoal/internal/server/config"
 )
 
-// RunNode runs one node of a cluster until ctx ends, and then shuts it down.
-func RunNode(ctx context.Context, a *App) (err error) {
-	if err := CheckPorts(ctx, nodePorts(&a.Cluster)); err != nil {
+// runNode runs one node of a cluster until ctx ends, and then shuts it down.
+func runNode(ctx context.Context, a *App) (err error) {
+	if err := checkPorts(ctx, nodePorts(&a.Cluster)); err != nil {
 		return err
 	}
 	dir, err := a.Directory()
@@ -34,9 +34,9 @@ func RunNode(ctx context.Context, a *App) (err error) {
 	_, _, where := nodeStorage(a.Loaded, dir)
 	c := &a.Cluster
 	if c.Disposable {
-		a.Greet(where) // it has no name yet
+		a.greet(where) // it has no name yet
 	} else {
-		a.Greet(where, "node", c.NodeName)
+		a.greet(where, "node", c.NodeName)
 	}
 	if !c.Disposable && !c.RaftBootstrap && c.RaftExpect == 0 && len(c.Members) == 0 {
 		a.Log.Warn("neither -members nor -raft-bootstrap is set: waiting until another node " +
@@ -102,8 +102,8 @@ func nodeSettings(c *config.Cluster) map[string]any {
 	}
 }
 
-// CreateNode creates the node that RunNode would start.
-func CreateNode(a *App) (*shoal.Broker, error) {
+// createNode creates the node that runNode would start.
+func createNode(a *App) (*shoal.Broker, error) {
 	b, _, err := newNode(context.Background(), a, "data")
 	return b, err
 }
@@ -144,9 +144,9 @@ func nodeOptions(ctx context.Context, a *App, dir string,
 	return opts, cl, nil
 }
 
-// nodeStorage is ClusterStorage, except that a witness does not use the store of the other nodes.
+// nodeStorage is clusterStorage, except that a witness does not use the store of the other nodes.
 func nodeStorage(l *config.Loaded, dir string) (store shoal.Storage, logDir, where string) {
-	store, logDir, where = ClusterStorage(l, dir)
+	store, logDir, where = clusterStorage(l, dir)
 	if l.Cluster.Witness && store != nil {
 		return nil, logDir, "the replicated log, in " + logDir + "; a witness does not use Redis"
 	}
@@ -159,10 +159,7 @@ func clusterConfig(ctx context.Context, a *App) (cluster.Config, error) {
 	if err != nil {
 		return cluster.Config{}, err
 	}
-	reached := advertise
-	if reached == "" {
-		reached = c.BindAddr
-	}
+	reached := cmp.Or(advertise, c.BindAddr)
 	references := a.references()
 	cfg := cluster.Config{
 		Name: c.NodeName, Bootstrap: c.RaftBootstrap, ExpectNodes: c.RaftExpect, Join: c.Members,
@@ -171,13 +168,13 @@ func clusterConfig(ctx context.Context, a *App) (cluster.Config, error) {
 		ServerReference: references.node, Attributes: references.announce(a.Attributes(reached)),
 		Voters: c.Voters, SnapshotBytes: uint64(c.SnapshotBytes), Logger: a.Log,
 		RemoveLostAfter: c.RemoveLostAfter, NoLazySync: a.WriteDelay <= 0,
-		Secrets: secrets.Split(c.Secret), Witness: c.Witness, MayCreate: a.mayCreate,
+		Secrets: clusterapi.SplitSecrets(c.Secret), Witness: c.Witness, MayCreate: a.mayCreate,
 	}
 	if c.Disposable {
 		makeDisposable(a.Loaded, &cfg)
 	}
 	if !strings.EqualFold(c.RaftLogLevel, "debug") { // raft and gossip log at the level Debug
-		cfg.Logger = AtLeast(a.Log, slog.LevelInfo)
+		cfg.Logger = atLeast(a.Log, slog.LevelInfo)
 	}
 	if c.Proxy != "" {
 		cfg.Network = sockets{c.Proxy}
@@ -217,7 +214,7 @@ func (a *App) reloadSecret(fresh *config.Loaded) (applied, restart []string) {
 	if a.node == nil || secret == "" && a.Cluster.Secret == "" {
 		return nil, nil
 	}
-	if err := a.node.SetSecrets(secrets.Split(secret)); err != nil {
+	if err := a.node.SetSecrets(clusterapi.SplitSecrets(secret)); err != nil {
 		a.Log.Warn("the secret was not changed", "error", err)
 		return nil, key
 	}
@@ -301,7 +298,7 @@ func serverReference(tcp string) string {
 
 // serverReference returns the address that other nodes give to clients, or "".
 func (a *App) serverReference() string {
-	reference := cmp.Or(a.Cluster.ServerReference, serverReference(a.TCPAddress()))
+	reference := cmp.Or(a.Cluster.ServerReference, serverReference(a.tcpAddress()))
 	for _, l := range a.Listeners {
 		if u, err := url.Parse(l.Address); err == nil && (u.Scheme == "tcp" || u.Scheme == "tls") {
 			reference = cmp.Or(reference, serverReference(u.Host))

@@ -59,7 +59,8 @@ func (a *App) Options() ([]shoal.Option, error) {
 		opts = append(opts, shoal.WithConnectionLog())
 	}
 	opts = append(opts, customs(&l.Customs)...)
-	opts = append(opts, shoal.WithHook(a.tenants))
+	opts = append(opts, shoal.WithHook(a.tenants),
+		shoal.WithTenantBridges(l.Tenants.BridgeUsers...))
 	opts = append(opts, a.topics.options()...)
 	opts = append(opts, a.bridges.options(l.File != "")...)
 	for _, l := range a.sockets.others {
@@ -68,9 +69,9 @@ func (a *App) Options() ([]shoal.Option, error) {
 	return opts, nil
 }
 
-// TCPAddress returns the address for MQTT clients over TCP. It returns "" if there is no such
+// tcpAddress returns the address for MQTT clients over TCP. It returns "" if there is no such
 // listener, or if systemd has opened the sockets.
-func (a *App) TCPAddress() string {
+func (a *App) tcpAddress() string {
 	if a.MQTT.TCP == "" || a.sockets.exist() && !a.Given("mqtt.tcp") {
 		return ""
 	}

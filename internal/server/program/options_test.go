@@ -20,6 +20,7 @@ var withoutKey = map[string]string{
 	"WithBatchSubscription":       "it takes a function",
 	"WithService":                 "it takes a function",
 	"WithPublishHandler":          "it takes a function",
+	"WithUserProperties":          "it takes a function",
 	"WithListen":                  "the server opens its listeners itself, so that a reload can change them",
 	"WithRestore":                 "the key restore has a broker of its own, which can also read a store",
 	"WithListenTLS":               "the same",

@@ -17,7 +17,7 @@ import (
 // does. So each node announces the addresses of its listeners in attributes, by their kinds.
 
 const (
-	// referencePrefix begins the names of these attributes.
+	// referencePrefix starts the names of these attributes.
 	referencePrefix = "@"
 	// maxReferenceBytes limits them all, since they travel in gossip packets.
 	maxReferenceBytes = 160

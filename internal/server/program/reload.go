@@ -62,7 +62,7 @@ func (a *App) reloadAndNotify(ctx context.Context, b *shoal.Broker) {
 // keys were applied and which need a restart. If a file has a mistake, its previous contents remain
 // in force. Only clients that are no longer allowed to connect are disconnected.
 func (a *App) reload(ctx context.Context, b *shoal.Broker) {
-	fresh, err := config.Load(a.Program, a.args, os.Environ(), a.Err)
+	fresh, err := config.Load(a.args, os.Environ(), a.Err)
 	if err != nil {
 		a.Log.Error("the configuration has a mistake and was not reloaded; the previous one "+
 			"remains in force", "error", err)

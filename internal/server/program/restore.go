@@ -83,7 +83,7 @@ func (a *App) withBroker(ctx context.Context, opts []shoal.Option, use func(*sho
 	b, err := shoal.New(append(opts, shoal.WithAnonymous(), shoal.WithLimits(limits(a.Loaded)),
 		shoal.WithCapabilities(capabilities(&a.MQTT.Options.Capabilities)),
 		shoal.WithMemoryLimit(a.memory.broker), shoal.WithSysInterval(-1),
-		shoal.WithLogger(AtLeast(a.Log, slog.LevelWarn)))...)
+		shoal.WithLogger(atLeast(a.Log, slog.LevelWarn)))...)
 	if err != nil {
 		return err
 	}

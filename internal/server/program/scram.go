@@ -7,7 +7,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/scram"
 	"github.com/shoalmq/shoal/auth/source"
-	"github.com/shoalmq/shoal/internal/broker/sharerules"
+	brokeraccess "github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/server/config"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -65,7 +65,7 @@ func (s *scramUsers) Review(ctx context.Context, p *shoal.Principal) error {
 // Authorize implements shoal.Authorizer.
 func (s *scramUsers) Authorize(ctx context.Context, r *shoal.AccessRequest) error {
 	if u, err := s.users.Lookup(ctx, r.Principal.Name); err == nil && u.Superuser {
-		sharerules.AdmitSuperuser(ctx)
+		brokeraccess.AdmitSuperuser(ctx)
 		return nil
 	}
 	return s.users.Authorize(ctx, r)

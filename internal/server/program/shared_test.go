@@ -86,7 +86,7 @@ listeners:
 		addresses[name] = freeAddress(t)
 		conf += fmt.Sprintf("  - {address: 'tcp://%s', %s}\n", addresses[name], keys)
 	}
-	l, err := config.Load(config.Program{Name: "shoal"}, []string{"-conf", withFiles(t, conf, "f", backendUser)},
+	l, err := config.Load([]string{"-conf", withFiles(t, conf, "f", backendUser)},
 		os.Environ(), io.Discard)
 	require.NoError(t, err)
 	a := &App{Loaded: l, Streams: Streams{Err: io.Discard}, inForce: l}
@@ -95,7 +95,7 @@ listeners:
 	a.Log = a.logging.Logger
 	require.NoError(t, a.prepare())
 	defer func() { assert.NoError(t, a.auth.close()) }()
-	b, err := CreateSingle(a)
+	b, err := createSingle(a)
 	require.NoError(t, err)
 	require.NoError(t, a.Start(t.Context(), b))
 	defer func() { assert.NoError(t, b.Shutdown(context.Background())) }()

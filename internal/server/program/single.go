@@ -7,8 +7,8 @@ import (
 	"github.com/shoalmq/shoal/admin"
 )
 
-// CreateSingle creates the broker that RunSingle would start, without its store.
-func CreateSingle(a *App) (*shoal.Broker, error) {
+// createSingle creates the broker that runSingle would start, without its store.
+func createSingle(a *App) (*shoal.Broker, error) {
 	opts, err := a.Options()
 	if err != nil {
 		return nil, err
@@ -16,8 +16,8 @@ func CreateSingle(a *App) (*shoal.Broker, error) {
 	return shoal.New(append(opts, shoal.WithMemoryOnly())...)
 }
 
-// RunSingle runs a single broker until ctx ends, and then shuts it down.
-func RunSingle(ctx context.Context, a *App) error {
+// runSingle runs a single broker until ctx ends, and then shuts it down.
+func runSingle(ctx context.Context, a *App) error {
 	dir, err := a.Directory()
 	if err != nil {
 		return err
@@ -25,14 +25,14 @@ func RunSingle(ctx context.Context, a *App) error {
 	if err := a.checkIgnored(ctx, dir); err != nil {
 		return err
 	}
-	store, where := SingleStorage(a.Loaded, dir)
-	a.Greet(where)
+	store, where := singleStorage(a.Loaded, dir)
+	a.greet(where)
 	if a.AcceptLoss {
 		a.Log.Warn("the store is opened even if data is missing; remove -accept-loss after this " +
 			"start, so that further damage is noticed")
 	}
 	if err := a.restore(ctx, func() ([]shoal.Option, error) {
-		store, _ := SingleStorage(a.Loaded, dir)
+		store, _ := singleStorage(a.Loaded, dir)
 		return []shoal.Option{shoal.WithStorage(store)}, nil
 	}); err != nil {
 		return err
@@ -58,8 +58,8 @@ func RunSingle(ctx context.Context, a *App) error {
 	}
 	return a.Serve(ctx, b, admin.Config{}, func() {
 		a.Log.Info("shoal server started")
-		if address := a.TCPAddress(); address != "" && a.AcceptsAll() {
-			HowToTry(a.Err, "Subscribe and publish:", address, address)
+		if address := a.tcpAddress(); address != "" && a.AcceptsAll() {
+			howToTry(a.Err, address)
 		}
 	})
 }

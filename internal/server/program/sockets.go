@@ -24,7 +24,7 @@ func checkSockets(l *config.Loaded, all []place) error {
 	if l.Given("mqtt.http") && l.MQTT.HTTP != "" {
 		ports = append(ports, Port{Flag: l.GivenBy("mqtt.http"), Address: l.MQTT.HTTP})
 	}
-	if l.Program.Cluster && l.IsNode() {
+	if l.IsNode {
 		ports = append(ports, nodePorts(&l.Cluster)...)
 	}
 	return checkCollisions(ports)

@@ -11,7 +11,6 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/base/redact"
 	"github.com/shoalmq/shoal/internal/server/config"
-	"github.com/shoalmq/shoal/internal/server/datadir"
 	"github.com/shoalmq/shoal/storage/badger"
 	"github.com/shoalmq/shoal/storage/disk"
 	"github.com/shoalmq/shoal/storage/redis"
@@ -26,7 +25,7 @@ const (
 )
 
 // fileIn has the name of a single broker's store in its directory for data.
-var fileIn = map[string]string{storeDisk: datadir.Disk, storeBadger: datadir.Badger}
+var fileIn = map[string]string{storeDisk: config.DiskStore, storeBadger: config.BadgerStore}
 
 // redisStore returns the store in Redis, and its URL without the password, for the log.
 func redisStore(l *config.Loaded) (store *redis.Store, where string) {
@@ -65,9 +64,9 @@ func singlePath(l *config.Loaded, dir string) string {
 	return filepath.Join(dir, fileIn[l.Storage])
 }
 
-// SingleStorage returns the store of a single broker, and a description for the log. The store is
+// singleStorage returns the store of a single broker, and a description for the log. The store is
 // nil if the data is only in memory. dir is the directory for data.
-func SingleStorage(l *config.Loaded, dir string) (store shoal.Storage, where string) {
+func singleStorage(l *config.Loaded, dir string) (store shoal.Storage, where string) {
 	path := singlePath(l, dir)
 	switch l.Storage {
 	case storeDisk, storeBadger:
@@ -96,11 +95,11 @@ func logDir(l *config.Loaded, dir string) string {
 	return cmp.Or(l.Cluster.RaftDir, filepath.Join(dir, l.Cluster.NodeName, "raft"))
 }
 
-// ClusterStorage returns the store that the nodes of a cluster share, the directory of the node's
+// clusterStorage returns the store that the nodes of a cluster share, the directory of the node's
 // replicated log, and a description for the log. The store is nil if the sessions are in the
 // replicated log. ownDir is empty if the replicated log is only in memory. dir is the directory for
 // data.
-func ClusterStorage(l *config.Loaded, dir string) (store shoal.Storage, ownDir, where string) {
+func clusterStorage(l *config.Loaded, dir string) (store shoal.Storage, ownDir, where string) {
 	ownDir = logDir(l, dir)
 	switch l.Storage {
 	case storeMemory:

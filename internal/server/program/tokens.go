@@ -72,9 +72,9 @@ func operator(secret string) admin.Token {
 	return admin.Token{Name: operatorName, Role: admin.RoleOperate, Secret: secret}
 }
 
-// OwnToken returns the operator's token from its file in dir, and the absolute path of the file. It
+// ownToken returns the operator's token from its file in dir, and the absolute path of the file. It
 // creates the file if there is none.
-func OwnToken(dir string, log *slog.Logger) (t admin.Token, path string, err error) {
+func ownToken(dir string, log *slog.Logger) (t admin.Token, path string, err error) {
 	path, err = filepath.Abs(filepath.Join(dir, adminapi.TokenFileName))
 	if err != nil {
 		return t, "", err

@@ -10,28 +10,41 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/hook/delayed"
 	"github.com/shoalmq/shoal/hook/devicetopics"
+	"github.com/shoalmq/shoal/hook/origin"
+	"github.com/shoalmq/shoal/hook/sparkplug"
 	"github.com/shoalmq/shoal/internal/server/config"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/presence"
 	"github.com/shoalmq/shoal/streams"
 )
 
-// topicHooks has delayed publishing, presence, the streams, and the rewrites and subscriptions for
-// devices.
+// topicHooks has delayed publishing, presence, the streams, the origin of messages, Sparkplug
+// awareness, and the rewrites and subscriptions for devices.
 type topicHooks struct {
 	later   *delayed.Publisher // nil unless it is enabled
 	tracker *presence.Tracker  // nil unless it is enabled
 	streams *streams.Streams   // nil if there are none
 	devices *devicetopics.Hook // nil if the program has started without such rules
+	births  *sparkplug.Hook    // nil unless it is enabled
 	inForce devicetopics.Config
+	origin  origin.Config
 	auth    *authenticator
 }
 
 // prepareTopics creates the hooks that the configuration asks for.
 func (a *App) prepareTopics() (err error) {
 	t := &a.topics
+	t.origin = origin.Config(a.Origin)
 	if a.Presence {
 		t.tracker = presence.New(presence.Config{Publish: true, Logger: a.Log})
+	}
+	if s := a.Sparkplug; s.Enabled {
+		t.births, err = sparkplug.New(sparkplug.Config{
+			Prefixes: s.Prefixes, AllTenants: s.AllTenants, StampDeaths: s.StampDeaths,
+		})
+		if err != nil {
+			return &config.UsageError{Err: fmt.Errorf("%s: %w", a.GivenBy("sparkplug.prefixes"), err)}
+		}
 	}
 	t.streams, err = a.newStreams()
 	if err != nil {
@@ -121,6 +134,9 @@ func (t *topicHooks) options() (opts []shoal.Option) {
 	if t.later != nil {
 		opts = append(opts, t.later.Option())
 	}
+	if len(t.origin.Filters) > 0 {
+		opts = append(opts, origin.Option(t.origin))
+	}
 	if t.tracker != nil {
 		opts = append(opts, shoal.WithHook(t.tracker))
 	}
@@ -129,6 +145,9 @@ func (t *topicHooks) options() (opts []shoal.Option) {
 	}
 	if t.devices != nil {
 		opts = append(opts, shoal.WithHook(t))
+	}
+	if t.births != nil {
+		opts = append(opts, shoal.WithHook(t.births))
 	}
 	return opts
 }

@@ -7,20 +7,18 @@ import (
 	"net/netip"
 )
 
-// HowToTry writes a heading and two commands with which the user can try the broker: one subscribes
-// at one address (host:port), the other one publishes at another.
-func HowToTry(w io.Writer, what, subscribeAt, publishAt string) {
-	subHost, subPort := reached(subscribeAt)
-	pubHost, pubPort := reached(publishAt)
+// howToTry writes two commands with which the user can try the broker at an address (host:port).
+func howToTry(w io.Writer, address string) {
+	host, port := reached(address)
 	_, _ = fmt.Fprintf(w, `
-%s
+Subscribe and publish:
 
-    mosquitto_sub -h %s -p %s -t 'hello/#' -q 1 -v
-    mosquitto_pub -h %s -p %s -t hello/shoal -m 'hello' -q 1
+    mosquitto_sub -h %[1]s -p %[2]s -t 'hello/#' -q 1 -v
+    mosquitto_pub -h %[1]s -p %[2]s -t hello/shoal -m 'hello' -q 1
 
 Ctrl-C ends it.
 
-`, what, subHost, subPort, pubHost, pubPort)
+`, host, port)
 }
 
 // reached returns the host and the port at which a client on this machine reaches a listener with

@@ -7,8 +7,8 @@ import (
 	"github.com/shoalmq/shoal/admin"
 )
 
-// redisUsers lets the HTTP API change the users of the first source of the type redis, also after
-// a reload has replaced that.
+// redisUsers lets the HTTP API change the users of the first source of the type redis, even after a
+// reload has replaced that.
 type redisUsers struct{ auth *authenticator }
 
 var _ admin.UserStore = redisUsers{}

@@ -21,7 +21,7 @@ import (
 
 var (
 	goOption = regexp.MustCompile(`\{?\bWith[A-Z]\w+`)
-	// An error for a wrong argument begins with the name of its function. The server checks its
+	// An error for a wrong argument starts with the name of its function. The server checks its
 	// keys itself, before it calls that.
 	wrongCall   = regexp.MustCompile(`^(shoal: |redis: |badger: |disk: )?(With|Set)[A-Z]\w+($|[:(]| %)`)
 	settingWord = regexp.MustCompile(`[(;] ?(-?[a-z][a-z0-9.-]*[a-z])|or ([a-z-]+): true`)

@@ -34,6 +34,30 @@ func ends(b api.Ban) string {
 	return moment(b.Until)
 }
 
+// terms says how long a ban lasts, and why.
+func terms(b *api.Ban) string {
+	text := "permanently"
+	if !b.Until.IsZero() {
+		text = "until " + moment(b.Until)
+	}
+	if b.Reason != "" {
+		text += ": " + sentence(b.Reason)
+	}
+	return text
+}
+
+// noteExisting says so if a new ban meets an existing one.
+func (c *ctl) noteExisting(e *api.BanEffect, replaces bool) {
+	switch {
+	case e.Existing == nil || c.json:
+	case replaces:
+		c.note("This replaces a ban that was set %s.", terms(e.Existing))
+	default:
+		c.note("It was already banned %s. Only --replace can shorten that ban.",
+			terms(e.Existing))
+	}
+}
+
 func (c *ctl) listBans(name string) *cobra.Command {
 	var q api.BanQuery
 	cmd := c.command(name+" [SEARCH]", "List the bans", func(ctx context.Context, args []string) error {
@@ -80,9 +104,9 @@ func (c *ctl) addBan() *cobra.Command {
 			}
 			r.Seconds = uint32(n) //nolint:gosec // seconds has checked it
 			if dryRun {
-				return c.previewBan(ctx, r.BanRef)
+				return c.previewBan(ctx, &r)
 			}
-			told, err := c.confirmBan(ctx, r.BanRef)
+			told, err := c.confirmBan(ctx, &r)
 			if err != nil {
 				return err
 			}
@@ -92,6 +116,7 @@ func (c *ctl) addBan() *cobra.Command {
 			}
 			if !told && !c.json && ban.Effect.Summary != "" {
 				c.note("%s", sentence(ban.Effect.Summary))
+				c.noteExisting(&ban.Effect, r.Replace)
 			}
 			kind, name := banned(ban.BanRef)
 			if ban.Until.IsZero() {
@@ -102,30 +127,33 @@ func (c *ctl) addBan() *cobra.Command {
 	c.banFlags(cmd, &r.BanRef)
 	cmd.Flags().DurationVar(&duration, "for", 0, "how long, such as 30m (default: until it is removed)")
 	cmd.Flags().StringVar(&r.Reason, "reason", "", "`text` for the list, and for MQTT 5 clients")
+	cmd.Flags().BoolVar(&r.Replace, "replace", false, "replace an existing ban, even a longer one")
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "only say which clients the ban would hit")
 	return cmd
 }
 
-func (c *ctl) previewBan(ctx context.Context, ref api.BanRef) error {
-	e, err := get[api.BanEffect](ctx, c, "/bans/preview", ref)
+func (c *ctl) previewBan(ctx context.Context, r *api.BanRequest) error {
+	e, err := get[api.BanEffect](ctx, c, "/bans/preview", r.BanRef)
 	if err != nil {
 		return err
 	}
+	c.noteExisting(&e, r.Replace)
 	return c.done(e, "%s Nothing was changed.", sentence(e.Summary))
 }
 
 // confirmBan says at a terminal whom a ban hits, and asks whether to add it. A script is not
 // stopped. told reports whether the user has seen the clients.
-func (c *ctl) confirmBan(ctx context.Context, ref api.BanRef) (told bool, _ error) {
+func (c *ctl) confirmBan(ctx context.Context, r *api.BanRequest) (told bool, _ error) {
 	if c.yes || !isTerminal(c.in) {
 		return false, nil
 	}
-	e, err := get[api.BanEffect](ctx, c, "/bans/preview", ref)
+	e, err := get[api.BanEffect](ctx, c, "/bans/preview", r.BanRef)
 	if err != nil {
 		return false, nil //nolint:nilerr // the server is older, or the ban gets the same error
 	}
 	c.note("%s", sentence(e.Summary))
-	kind, name := banned(ref)
+	c.noteExisting(&e, r.Replace)
+	kind, name := banned(r.BanRef)
 	return true, c.confirm(ctx, "ban the %s %s", kind, name)
 }
 

@@ -39,8 +39,12 @@ func (c *ctl) listClients(name string) *cobra.Command {
 			return listing[api.Client]{
 				"/clients", &q, &q.Paging, "clients", heading + " TENANT",
 				func(i api.Client) []any {
+					state := i.State
+					if i.Ban != nil {
+						state += ",banned"
+					}
 					row := []any{
-						word(ownID(i)), word(i.Node), i.State, since(changedAt(i)), word(i.User),
+						word(ownID(i)), word(i.Node), state, since(changedAt(i)), word(i.User),
 						word(i.Address), i.Subscriptions, i.Queued, i.InFlight, i.Dropped,
 					}
 					if q.Sort == "rate" {
@@ -52,7 +56,7 @@ func (c *ctl) listClients(name string) *cobra.Command {
 		})
 	f := cmd.Flags()
 	f.StringVar(&q.Search, "search", "", "`part` of the ClientID, the user or the address, as SEARCH")
-	f.StringVar(&q.Prefix, "prefix", "", "`beginning` of the ClientID; faster than a search")
+	f.StringVar(&q.Prefix, "prefix", "", "`prefix` of the ClientID; faster than a search")
 	f.StringVar(&q.User, "user", "", "`name` of the user")
 	f.StringVar(&q.Address, "address", "", "IP `address` or network, such as 192.0.2.0/24")
 	f.StringVar(&q.State, "state", "", "`state`: connected or disconnected")
@@ -116,6 +120,10 @@ func describeConnection(t table, d *api.ClientDetail) {
 		state += ": " + sentence(d.DisconnectReason)
 	}
 	t.row("State", state)
+	if d.Ban != nil {
+		kind, name := banned(d.Ban.BanRef)
+		t.row("Banned", fmt.Sprintf("%s (the %s %s)", terms(d.Ban), kind, name))
+	}
 	for _, fact := range [][2]string{
 		{"Node", d.Node},
 		{"User", d.User},
@@ -161,8 +169,16 @@ func (c *ctl) describeSession(t table, d *api.ClientDetail) {
 	}
 	queue := fmt.Sprintf("%d waiting and %d in flight, %s", d.Queued, d.InFlight,
 		size(d.QueuedBytes))
-	if d.QueueLimit > 0 { // a session that has ended has none
+	switch {
+	case d.State == "ended":
+	case d.QueueLimit > 0 && d.QueueBytesLimit > 0:
 		queue += fmt.Sprintf("; limits %d and %s", d.QueueLimit, size(d.QueueBytesLimit))
+	case d.QueueLimit > 0:
+		queue += "; limit " + counted(d.QueueLimit, "message")
+	case d.QueueBytesLimit > 0:
+		queue += "; limit " + size(d.QueueBytesLimit)
+	default:
+		queue += "; limited only by the space for all queues"
 	}
 	if d.Queued+d.InFlight > 0 {
 		queue += "; the oldest for at least " + span(d.OldestAge)
@@ -194,8 +210,11 @@ func (c *ctl) describeSession(t table, d *api.ClientDetail) {
 }
 
 func dropped(d api.Drop) string {
-	return fmt.Sprintf("%d for %s, the last %s ago on %s", d.Count, d.Reason, since(d.LastAt),
-		word(d.LastTopic))
+	text := fmt.Sprintf("%d for %s, the last %s ago", d.Count, d.Reason, since(d.LastAt))
+	if d.LastTopic != "" {
+		text += " on " + word(d.LastTopic)
+	}
+	return text
 }
 
 func options(s api.Subscription) string {

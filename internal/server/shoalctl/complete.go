@@ -21,7 +21,7 @@ const (
 
 // safeName matches the names that are offered. Clients choose their names, and the completion
 // scripts expand what they get, or put it into the command line unquoted. So a name must mean
-// nothing to any shell, and must not begin like a flag.
+// nothing to any shell, and must not start like a flag.
 var safeName = sync.OnceValue(func() *regexp.Regexp { // it takes milliseconds to compile
 	return regexp.MustCompile(`^[\pL\pN_/][\pL\pN_/.:@+-]{0,255}$`)
 })

@@ -286,7 +286,7 @@ func (c *ctl) download(ctx context.Context, path string, in any, read func(io.Re
 	w.body = body
 	err = read(w)
 	if err != nil && w.failed != nil {
-		// A server cannot send an error after its answer has begun.
+		// A server cannot send an error after its answer has started.
 		return c.conn.lost(ctx, fmt.Errorf("%w; the log of the server may have the reason", w.failed))
 	}
 	return err

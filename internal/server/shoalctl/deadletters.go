@@ -158,7 +158,7 @@ func (c *ctl) showDeadLetter() *cobra.Command {
 func (c *ctl) writeDeadLetter(l *api.DeadLetter) error {
 	t := c.table("")
 	t.row("Reason", escaped(l.Reason))
-	t.row("Set aside", moment(l.SetAsideAt))
+	t.row("Dead-lettered", moment(l.SetAsideAt))
 	t.row("Arrived", moment(l.ArrivedAt))
 	t.row("Message ID", word(l.MessageID))
 	t.row("Topic", word(l.Topic))
@@ -166,6 +166,7 @@ func (c *ctl) writeDeadLetter(l *api.DeadLetter) error {
 	for _, row := range [][2]string{
 		{"Rule", l.Rule},
 		{"Publisher", l.Publisher},
+		{"User", l.User},
 		{"Content type", l.ContentType},
 		{"Response topic", l.ResponseTopic},
 	} {

@@ -50,7 +50,7 @@ broker has users and its policy has the default order and allows nothing. What y
 the policy is then allowed to that user.
 
 A file may have 64 MiB and 1,000,000 users. Checking it takes about 1 kB of memory for each user in
-a CSV or password file, and 30 times the size of YAML or JSON. If limits.memory has no room for
+a CSV or password file, and 30 times the size of YAML or JSON. If limits.memory has no space for
 that, split the file. Up to 10,000 users and 3 MiB are stored completely or not at all. If a larger
 import is interrupted, repeat it with --existing keep. Write generated passwords to a second file
 then, and keep both.`
@@ -61,8 +61,8 @@ YAML has the users, the user groups and the policy, and CSV only the users. If a
 take a cell for a formula, a number or a date, it gets an apostrophe in front, which an import
 removes again.
 
-The files of mosquitto never give more rights than Shoal does. They leave out the users that have a
-tenant, and comments say what they cannot express.`
+The files of mosquitto never give more permissions than Shoal does. They leave out the users that
+have a tenant, and comments say what they cannot express.`
 
 const aboutDeletingTenants = `If that takes more than 10 seconds, the exit status is 6. The deletion goes on, even after a
 restart, and "shoalctl status" says what it waits for.
@@ -76,7 +76,7 @@ If a bridge moves to another node while it resends, repeat the command. The dead
 removed bridge or a disabled message rule stay listed, and can be resent once it is back.
 
 Dead letters are the queue of the session $shoal/dead-letters/NAME, even with QoS 0. While the store
-is full or fails, the messages stay in the bridge's own session, and are tried again every 30 s.
+is full or fails, the messages stay in the bridge's system session, and are tried again every 30 s.
 A change of limits.dead-letter-age applies only to new dead letters.
 
 A notice on $dead-letter/… has QoS 1. It does not mean that the message is lost, since a retry may

@@ -3,7 +3,9 @@ package shoalctl
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -37,7 +39,7 @@ func (c *ctl) bridges() *cobra.Command {
 		func(ctx context.Context, _ []string) error {
 			return listing[api.Bridge]{
 				"/bridges", nil, new(api.Paging), "bridges",
-				"BRIDGE NODE STATE FOR QUEUED OUT IN OLDEST DEAD-LETTERS LAST-ERROR",
+				"BRIDGE NODE STATE FOR QUEUED OUT IN OLDEST DEAD-LETTERS QUEUES LAST-ERROR",
 				func(b api.Bridge) []any {
 					oldest := "-"
 					if b.Queued > 0 {
@@ -45,11 +47,33 @@ func (c *ctl) bridges() *cobra.Command {
 					}
 					return []any{
 						word(b.Name), word(b.Node), b.State, since(b.Since), b.Queued, b.Delivered,
-						b.Published, oldest, b.DeadLetters, bridgeError(&b),
+						b.Published, oldest, b.DeadLetters, bridgeQueues(&b), bridgeError(&b),
 					}
 				},
 			}.write(ctx, c)
 		})
+}
+
+// bridgeQueues describes the queues of a bridge, unless the other columns say it all.
+func bridgeQueues(b *api.Bridge) string {
+	var list []string
+	for _, q := range b.Queues {
+		if len(b.Queues) == 1 && q.Dropped == 0 && q.Replaced == 0 {
+			break
+		}
+		text := fmt.Sprintf("%s: %d", word(cmp.Or(q.Name, "main")), q.Queued)
+		if q.Queued > 0 {
+			text += ", oldest " + span(q.OldestAge)
+		}
+		if q.Dropped > 0 {
+			text += fmt.Sprintf(", %d dropped", q.Dropped)
+		}
+		if q.Replaced > 0 {
+			text += fmt.Sprintf(", %d replaced", q.Replaced)
+		}
+		list = append(list, text)
+	}
+	return cmp.Or(strings.Join(list, "; "), "-")
 }
 
 // bridgeError returns the present problem of a bridge, or else its last warning, which may be over.

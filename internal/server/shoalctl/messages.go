@@ -60,19 +60,23 @@ func (c *ctl) getRetained() *cobra.Command {
 			if len(page.Items) == 0 {
 				return exitf(statusNotFound, "%s has no retained message", word(args[0]))
 			}
-			m := page.Items[0]
-			if c.json || isTerminal(c.out) {
-				err = c.done(m, "%s", preview(m.Payload, 2*m.Size+len("hex:")))
-			} else {
-				_, err = c.out.Write(m.Data())
-			}
-			if err == nil && len(m.Data()) < m.Size {
-				return fmt.Errorf("these are only the first %s of %s; an MQTT client gets all",
-					size(len(m.Data())), size(m.Size))
-			}
-			return err
+			return c.writePayload(page.Items[0], &page.Items[0])
 		})
 	return c.inTenant(cmd)
+}
+
+// writePayload writes the bytes of a payload, or a text for a terminal, or the result as JSON.
+func (c *ctl) writePayload(result any, m *api.Message) (err error) {
+	if c.json || isTerminal(c.out) {
+		err = c.done(result, "%s", preview(m.Payload, 2*m.Size+len("hex:")))
+	} else {
+		_, err = c.out.Write(m.Data())
+	}
+	if err == nil && len(m.Data()) < m.Size {
+		return fmt.Errorf("these are only the first %s of %s; an MQTT client gets all",
+			size(len(m.Data())), size(m.Size))
+	}
+	return err
 }
 
 func (c *ctl) tree() *cobra.Command {
@@ -154,12 +158,8 @@ func (c *ctl) publish() *cobra.Command {
 				r.UserProperties = append(r.UserProperties,
 					api.UserProperty{Name: name, Value: value})
 			}
-			if r.Retain && len(r.Binary) == 0 { // [MQTT-3.3.1-6]
-				err := c.confirm(ctx, "delete the retained message of %s, as the payload is empty",
-					word(r.Topic))
-				if err != nil {
-					return err
-				}
+			if r.Retain && len(r.Binary) == 0 {
+				return c.publishDeletion(ctx, &r)
 			}
 			return c.act(ctx, http.MethodPost, "/publish", r, "Published %s to %s.",
 				size(len(r.Binary)), word(r.Topic))
@@ -174,6 +174,23 @@ func (c *ctl) publish() *cobra.Command {
 	f.StringVar(&r.ResponseTopic, "response-topic", "", "Response `Topic`")
 	f.StringArrayVar(&properties, "property", nil, "User Property as `NAME=VALUE`; may be repeated")
 	return c.inTenant(cmd)
+}
+
+// publishDeletion publishes a retained message without a payload [MQTT-3.3.1-6].
+func (c *ctl) publishDeletion(ctx context.Context, r *api.PublishRequest) error {
+	topic := word(r.Topic)
+	err := c.confirm(ctx, "delete the retained message of %s, as the payload is empty", topic)
+	if err != nil {
+		return err
+	}
+	result, err := call[api.Published](ctx, c, http.MethodPost, "/publish", r)
+	switch {
+	case err != nil:
+		return err
+	case result.DeletedRetained:
+		return c.done(result, "Deleted the retained message of %s.", topic)
+	}
+	return c.done(result, "Published an empty message; %s has no retained message now.", topic)
 }
 
 // payload returns the text, or the contents of the file.
@@ -227,7 +244,7 @@ func (c *ctl) explain() *cobra.Command {
 		})
 	cmd.Example = "  shoalctl explain display-3 plant/7/temp --publisher sensor-17"
 	f := cmd.Flags()
-	f.StringVar(&r.Publisher, "publisher", "", "`ClientID` of the publisher, to check its rights too")
+	f.StringVar(&r.Publisher, "publisher", "", "`ClientID` of a publisher whose permissions count too")
 	f.StringVarP(&r.QoS, "qos", "q", "", "`QoS` of the message (default 1)")
 	f.IntVar(&r.Size, "size", 0, "size of the payload in `bytes`")
 	f.BoolVarP(&r.Retain, "retain", "r", false, "the message is retained")
@@ -245,6 +262,9 @@ func (c *ctl) writeExplanation(e *api.Explanation) error {
 		heading += " (not ruled out: " + e.Cause + ")"
 	case e.Cause != "":
 		heading += " (" + e.Cause + ")"
+	}
+	if e.Lost != "" && e.Verdict == "delivered" {
+		heading += ", but earlier ones were lost: " + e.Lost
 	}
 	t := c.table("")
 	t.row(heading + ".\n")

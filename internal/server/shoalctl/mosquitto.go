@@ -20,7 +20,7 @@ import (
 
 	"github.com/shoalmq/shoal/auth/builtin"
 	api "github.com/shoalmq/shoal/internal/operate/adminapi"
-	"github.com/shoalmq/shoal/internal/operate/mosquittodb"
+	"github.com/shoalmq/shoal/internal/operate/backup"
 	"github.com/shoalmq/shoal/internal/server/config"
 	"github.com/shoalmq/shoal/internal/server/mosquittoconf"
 )
@@ -192,7 +192,7 @@ func (m *move) check(settings string) error {
 	if err := createFile(path, settings, m.mode); err != nil {
 		return err
 	}
-	_, err := config.Load(config.Program{Name: "shoal", Either: true}, []string{"-conf", path}, nil,
+	_, err := config.Load([]string{"-conf", path}, nil,
 		io.Discard)
 	if err != nil {
 		return fmt.Errorf("nothing was written, because the server would refuse it: %s",
@@ -222,18 +222,18 @@ func (m *move) note(format string, args ...any) {
 }
 
 // readDB returns nil if there is no database.
-func (m *move) readDB() (*mosquittodb.DB, error) {
+func (m *move) readDB() (*backup.MosquittoDB, error) {
 	const without = "sessions and retained messages do not come along"
 	switch {
 	case m.db == "none":
 		return nil, nil
 	case m.db != "":
-		return mosquittodb.ReadFile(m.db)
+		return backup.ReadMosquitto(m.db)
 	case m.result.DB == "":
 		m.note("mosquitto writes no mosquitto.db, so " + without)
 		return nil, nil
 	}
-	db, err := mosquittodb.ReadFile(m.result.DB)
+	db, err := backup.ReadMosquitto(m.result.DB)
 	if errors.Is(err, fs.ErrNotExist) {
 		m.note("there is no %s, so "+without+"; stop mosquitto, or name the file with --db",
 			m.result.DB)
@@ -255,7 +255,7 @@ func (m *move) writeBackup(ctx context.Context, c *ctl) error {
 	}
 	defer func() { _ = f.Close() }() // it is synced before
 	r := m.result
-	err = db.WriteBackup(f, mosquittodb.Options{
+	err = db.WriteBackup(f, backup.MosquittoOptions{
 		Now: time.Now(), Owned: r.OneSource, Bridges: r.Bridges, SessionExpiry: r.SessionExpiry,
 	})
 	if err := errors.Join(err, f.Sync()); err != nil {

@@ -101,7 +101,7 @@ func (c *ctl) writeStatus(s *api.Status) error {
 		t.row("Dropped", fmt.Sprintf("%d for %s", drops[reason], reason))
 	}
 	for _, reason := range slices.Sorted(maps.Keys(refusals)) {
-		t.row("Refused", fmt.Sprintf("%d for %s; each attempt to publish counts", refusals[reason],
+		t.row("Refused", fmt.Sprintf("%d for %s; publishers keep these messages", refusals[reason],
 			reason))
 	}
 	if s.Clustered {

@@ -162,7 +162,7 @@ type table struct {
 	out *bufio.Writer // w writes each cell separately
 }
 
-// table begins a table with a heading, whose columns are separated by spaces. It may be empty.
+// table starts a table with a heading, whose columns are separated by spaces. It may be empty.
 func (c *ctl) table(heading string) table {
 	out := bufio.NewWriter(c.out)
 	t := table{tabwriter.NewWriter(out, 0, 0, 2, ' ', 0), out}

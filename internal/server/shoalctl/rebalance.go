@@ -46,7 +46,7 @@ func (c *ctl) rebalance() *cobra.Command {
 	f := cmd.Flags()
 	f.Uint32Var(&r.Rate, "rate", 0, "most connections that are closed per second, a `number` (default 100)")
 	f.BoolVar(&r.DryRun, "dry-run", false, "only show the plan")
-	f.BoolVar(&detach, "no-wait", false, "return when it has begun")
+	f.BoolVar(&detach, "no-wait", false, "return when it has started")
 	cmd.AddCommand(
 		c.askRebalance("status", "Describe the rebalance that is running, or the last one",
 			http.MethodGet),

@@ -192,13 +192,16 @@ func (r *ruleFlags) read(c *ctl, name string) (rule spec.Rule, err error) {
 
 const (
 	maxRuleFile  = 1 << 20
-	emptyPayload = `it is no expression; write '""' for an empty payload, or leave it out to keep that of the message`
+	emptyPayload = `it is not an expression; write '""' for an empty payload, or leave it out to keep that of the message`
 )
 
 func (c *ctl) saveRule(ctx context.Context, r spec.Rule, verb string) error {
 	saved, err := call[spec.Rule](ctx, c, http.MethodPost, "/rules", r)
 	if err != nil {
 		return err
+	}
+	if saved.Disabled && verb == "Saved" {
+		return c.done(saved, "Saved the rule %s, which is disabled.", word(saved.Name))
 	}
 	return c.done(saved, "%s the rule %s.", verb, word(saved.Name))
 }
@@ -274,6 +277,7 @@ func (c *ctl) tryRule() *cobra.Command {
 	cmd.Flags().StringVar(&sample.Topic, "sample-topic", "", "`topic` of a message to try")
 	cmd.Flags().StringVar(&sample.UTF8, "sample", "", "its `payload`")
 	cmd.Flags().StringVar(&sample.Publisher, "publisher", "", "`ClientID` of its publisher")
+	cmd.Flags().StringVar(&sample.User, "sample-user", "", "`name` of the user who has published it")
 	cmd.Flags().BoolVar(&live, "live", false, "try the messages that are published from now on")
 	cmd.Flags().Uint16VarP(&most, "count", "n", 0, "with --live, end after this `number` of messages")
 	cmd.MarkFlagsOneRequired("sample-topic", "live")

@@ -84,7 +84,7 @@ func (c *ctl) run(ctx context.Context, args []string) int {
 	case ctx.Err() != nil && errors.Is(err, errNotConfirmed):
 		return statusInterrupted
 	case ctx.Err() != nil:
-		c.note("shoalctl: interrupted; what the server has begun may still take effect")
+		c.note("shoalctl: interrupted; what the server has started may still take effect")
 		return statusInterrupted
 	case !errors.As(err, &exit) && !c.started:
 		c.note("shoalctl: %s\n%s --help describes the command.", strings.TrimSpace(err.Error()),
@@ -216,7 +216,7 @@ func mistyped(cmd *cobra.Command, arg string) error {
 	if len(arg) < 6 { // two letters would turn "test" into "list"
 		cmd.SuggestionsMinimumDistance = 1
 	}
-	// Cobra also suggests all commands that begin with arg.
+	// Cobra also suggests all commands that start with arg.
 	similar := slices.DeleteFunc(cmd.SuggestionsFor(arg), func(name string) bool {
 		return len(name)-len(arg) > cmd.SuggestionsMinimumDistance
 	})

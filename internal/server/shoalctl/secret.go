@@ -10,13 +10,13 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/shoalmq/shoal/internal/base/secrets"
+	"github.com/shoalmq/shoal/internal/base/clusterapi"
 )
 
 func (c *ctl) secret() *cobra.Command {
 	cmd := c.command("secret [FILE]", "Make a secret for the nodes of a cluster",
 		func(_ context.Context, args []string) error {
-			secret := secrets.New()
+			secret := clusterapi.NewSecret()
 			path := args[0]
 			if path == "" || path == "-" {
 				line := lineBreakFor(c.out) + secret

@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/shoalmq/shoal/internal/base/secrets"
+	"github.com/shoalmq/shoal/internal/base/clusterapi"
 )
 
 // offline runs a command that needs no server.
@@ -22,7 +22,7 @@ func offline(t *testing.T, args ...string) (status int, output string) {
 func TestSecret(t *testing.T) {
 	status, printed := offline(t, "secret")
 	require.Zero(t, status)
-	require.NoError(t, secrets.Check(secrets.Split(printed)))
+	require.NoError(t, clusterapi.CheckSecret(clusterapi.SplitSecrets(printed)))
 
 	path := filepath.Join(t.TempDir(), "cluster.secret")
 	status, said := offline(t, "secret", path)
@@ -32,7 +32,7 @@ func TestSecret(t *testing.T) {
 	require.Contains(t, said, "exists")
 	content, err := os.ReadFile(path)
 	require.NoError(t, err)
-	require.NoError(t, secrets.Check(secrets.Split(string(content))))
+	require.NoError(t, clusterapi.CheckSecret(clusterapi.SplitSecrets(string(content))))
 	require.NotEqual(t, printed, string(content))
 	info, err := os.Stat(path)
 	require.NoError(t, err)
@@ -41,7 +41,7 @@ func TestSecret(t *testing.T) {
 
 func TestAppendedSecretHasALineOfItsOwn(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "cluster.secret")
-	require.NoError(t, os.WriteFile(path, []byte(secrets.New()), 0o600))
+	require.NoError(t, os.WriteFile(path, []byte(clusterapi.NewSecret()), 0o600))
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_APPEND, 0)
 	require.NoError(t, err)
 	c := &ctl{out: f, err: f, getenv: func(string) string { return "" }}
@@ -49,5 +49,5 @@ func TestAppendedSecretHasALineOfItsOwn(t *testing.T) {
 	require.NoError(t, f.Close())
 	content, err := os.ReadFile(path)
 	require.NoError(t, err)
-	require.Len(t, secrets.Split(string(content)), 2)
+	require.Len(t, clusterapi.SplitSecrets(string(content)), 2)
 }

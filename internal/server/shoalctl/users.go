@@ -46,7 +46,7 @@ func (c *ctl) listUsers(name string) *cobra.Command {
 		}.write(ctx, c)
 	})
 	cmd.Flags().StringVar(&q.Group, "group", "", "only the members of this `group`")
-	cmd.Flags().StringVar(&q.Prefix, "prefix", "", "only names that begin with this `text`")
+	cmd.Flags().StringVar(&q.Prefix, "prefix", "", "only names that start with this `text`")
 	c.tenantFlag(cmd, &q.Tenant, "only those of this `tenant`")
 	limitFlag(cmd, &q.Paging)
 	return cmd
@@ -286,7 +286,7 @@ func (c *ctl) editUser() *cobra.Command {
 	var e userEdits
 	var version string
 	var dryRun bool
-	cmd := c.command("edit USER", "Change a user; connected clients get their new rights at once",
+	cmd := c.command("edit USER", "Change a user; connected clients get their new permissions at once",
 		func(ctx context.Context, args []string) error {
 			return c.changeUser(ctx, args[0], version, "Changed", dryRun, e.fields)
 		})

@@ -10,7 +10,7 @@ import (
 // The times of one node grow, and no two are the same. Times of two nodes compare by the number of
 // commands that these nodes had applied.
 //
-// Exchanges are told apart by the times at which they began, and the end of an exchange names the
+// Exchanges are told apart by the times at which they started, and the end of an exchange names the
 // time up to which it holds. So the end of an exchange, which may be committed long after it was
 // proposed, never ends the next exchange with the same packet identifier.
 
@@ -40,5 +40,6 @@ func (c *Clock) Next() uint64 {
 	}
 }
 
-// Reset forgets the earlier times, after the count of commands has begun again.
+// Reset forgets the earlier times, after the count of commands has started
+// again.
 func (c *Clock) Reset() { c.last.Store(0) }

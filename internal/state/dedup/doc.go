@@ -4,7 +4,7 @@
 // A message has an ID from the node that accepted it. When that node fails before it has
 // acknowledged the message, the client sends it again to another node, which gives it a new ID.
 // What stays the same is the exchange (session.Origin): the publisher's ClientID, the packet
-// identifier, and the logical time at which the exchange began. Each node remembers in a Registry
+// identifier, and the logical time at which the exchange started. Each node remembers in a Registry
 // which recipients have received the message of which exchange: sessions, shared groups, and the
 // retained message of a topic. These recipients do not get a second message of the same exchange.
 //
@@ -14,9 +14,9 @@
 //
 // An exchange is forgotten when the replicated log says that the packet identifier is free again,
 // or that the publisher's session has ended, because nobody sends the message again after that. The
-// same packet identifier then belongs to another exchange, which began later. A node that receives
-// a duplicate must know everything that was committed when the duplicate was sent. It waits for
-// that with a Barrier of its Replicator.
+// same packet identifier then belongs to another exchange, which started later. A node that
+// receives a duplicate must know everything that was committed when the duplicate was sent. It
+// waits for that with a Barrier of its Replicator.
 //
 // Only what is certain is recorded. A session that refuses a message does not record it as
 // received, so the publisher can resend it. The record of the end of an exchange has the time of

@@ -48,7 +48,7 @@ type endedKey struct {
 	exchange  Key
 }
 
-// add records that an exchange has ended if it began before a logical time. The zero Key stands
+// add records that an exchange has ended if it started before a logical time. The zero Key stands
 // for all exchanges that are not wills.
 func (e *ended) add(publisher string, key Key, at uint64) {
 	if e.now.len() >= endedLimit {
@@ -80,7 +80,7 @@ func (e *ended) last(publisher string, o *session.Origin) uint64 {
 	return max(last, e.now.all[publisher], e.before.all[publisher])
 }
 
-// End forgets an exchange if it had begun before a logical time.
+// End forgets an exchange if it had started before a logical time.
 func (x *Registry) End(publisher string, key Key, before uint64) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -90,7 +90,7 @@ func (x *Registry) End(publisher string, key Key, before uint64) {
 	}
 }
 
-// EndAll forgets all exchanges that a publisher had begun before a logical time, when its session
+// EndAll forgets all exchanges that a publisher had started before a logical time, when its session
 // has ended. Wills are not forgotten, since they are published now.
 func (x *Registry) EndAll(publisher string, before uint64) {
 	x.mu.Lock()

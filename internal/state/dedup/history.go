@@ -13,7 +13,7 @@ import (
 // owner sends its History of the session.
 
 // History says which messages a session has received at its previous owner. The values are the
-// logical times at which the exchanges began.
+// logical times at which the exchanges started.
 type History struct {
 	byFilter  map[historyKey]uint64 // for one filter
 	committed map[historyKey]uint64 // for all filters

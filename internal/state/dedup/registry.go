@@ -31,12 +31,12 @@ type exchange struct {
 	publisher string
 	key       Key
 	// at is for the sessions of this node that end with their connections. It is the logical time
-	// at which the last exchange began whose message they have received, 0 if there was none.
+	// at which the last exchange started whose message they have received, 0 if there was none.
 	at         uint64
 	deliveries deliveries
 }
 
-// Repeats reports whether a message repeats that of an exchange which began at a logical time.
+// Repeats reports whether a message repeats that of an exchange which started at a logical time.
 // Otherwise it belongs to a later exchange with the same packet identifier. A will has no later
 // exchange, but its logical times may differ, if two nodes publish it that have applied different
 // numbers of commands.
@@ -53,7 +53,7 @@ func (x *Registry) Reset() {
 	x.ended = ended{}
 }
 
-// exchange returns the exchange of a publisher with a key, and begins it if there is none. The
+// exchange returns the exchange of a publisher with a key, and starts it if there is none. The
 // caller holds x.mu.
 func (x *Registry) exchange(publisher string, key Key) *exchange {
 	exchanges := x.byPublisher[publisher]

@@ -20,7 +20,7 @@ func newRegistry() *Registry {
 func to(name string) Recipient { return Recipient{Kind: Session, Name: name} }
 
 // TestRepetitionsAreToldFromLaterMessages checks that repetitions are recognised by the moments at
-// which exchanges and connections began.
+// which exchanges and connections started.
 func TestRepetitionsAreToldFromLaterMessages(t *testing.T) {
 	at := func(at, again uint64) *session.Origin {
 		return &session.Origin{PacketID: 7, At: at, Again: again}
@@ -227,7 +227,7 @@ func TestDeliveryIsKnownAfterTheEnd(t *testing.T) {
 	}
 }
 
-// The ends of exchanges are remembered for a while, but not for ever.
+// The ends of exchanges are remembered for a while, but not forever.
 func TestFewEndsAreRemembered(t *testing.T) {
 	x := newRegistry()
 	for i := range uint64(10 * endedLimit) {

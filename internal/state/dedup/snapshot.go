@@ -7,7 +7,7 @@ import (
 	"github.com/shoalmq/shoal/internal/state/session"
 )
 
-// Records returns the committed deliveries, one record for each. Each record begins with prefix.
+// Records returns the committed deliveries, one record for each. Each record starts with prefix.
 func (x *Registry) Records(prefix byte) (list [][]byte) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -39,7 +39,7 @@ func (x *Registry) Restore(r *codec.Reader) {
 }
 
 // EndRecords returns the ends of exchanges that the Registry remembers now, one record for each.
-// Each record begins with prefix, and is valid until the next one. The sequence may be used later,
+// Each record starts with prefix, and is valid until the next one. The sequence may be used later,
 // while the Registry changes.
 func (x *Registry) EndRecords(prefix byte) iter.Seq[[]byte] {
 	x.mu.Lock()

@@ -92,7 +92,7 @@ func (s *State) SpooledBytes() (needed, released int64) {
 // SpooledListedBytes returns the cost of the entries in the Spool that are Listed.
 func (s *State) SpooledListedBytes() int64 { return s.backlog.listed.Load() }
 
-// TakeWaiting begins a round. It returns the arguments for NextStretch.
+// TakeWaiting starts a round. It returns the arguments for NextStretch.
 func (s *State) TakeWaiting() (seen map[string]uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -266,7 +266,7 @@ func (s *State) moveOut(sess *Session, st *Stretch) bool {
 
 const none = math.MaxUint64
 
-// NextPeriod begins a new period of time. The entries that were written in this period and the one
+// NextPeriod starts a new period of time. The entries that were written in this period and the one
 // before are those of FailoverSession.Reroutable.
 func (s *State) NextPeriod() {
 	s.mu.Lock()
@@ -328,7 +328,7 @@ func (s *State) EachSubscriptionElsewhere(node string, fn func(id string, subscr
 }
 
 // EachBacklog calls fn, without a lock, for the encoded subscriptions of the sessions for which a
-// message would stay on the disk: those with entries there, and those whose client is away. It
+// message would stay on the disk: those with entries there, and those whose client is offline. It
 // leaves out the records without entries, which may be millions.
 func (s *State) EachBacklog(fn func(subscription []byte, away bool)) {
 	v := s.view()

@@ -4,21 +4,21 @@ import (
 	"cmp"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
-	"github.com/shoalmq/shoal/internal/state/broadcast"
 	"github.com/shoalmq/shoal/internal/state/dedup"
+	"github.com/shoalmq/shoal/internal/state/fanout"
 	"github.com/shoalmq/shoal/internal/state/session"
 )
 
-// The State has the list of each node, and the position of each session; see package broadcast.
+// The State has the list of each node, and the position of each session; see package fanout.
 // Only the node itself knows which of its broadcasts a session still needs.
 
 // AddBroadcastCommand returns the command that adds a broadcast to the list of the proposing node.
-func AddBroadcastCommand(b *broadcast.Broadcast) []byte {
+func AddBroadcastCommand(b *fanout.Broadcast) []byte {
 	return b.Append(command(kindAddBroadcast))
 }
 
 func (s *State) applyAddBroadcast(node string, r *codec.Reader) error {
-	b := broadcast.Read(r)
+	b := fanout.Read(r)
 	if r.Err() != nil {
 		return r.Err()
 	}
@@ -33,7 +33,7 @@ func (s *State) applyAddBroadcast(node string, r *codec.Reader) error {
 
 // addBroadcast keeps a message only once, though each node stores it. The caller holds s.mu, as for
 // the other unexported methods below.
-func (s *State) addBroadcast(node string, b *broadcast.Broadcast) {
+func (s *State) addBroadcast(node string, b *fanout.Broadcast) {
 	b.Msg = cmp.Or(s.listedMessage(b.Msg.ID), b.Msg)
 	s.ensureList(node).Add(b)
 	s.lastBroadcast = max(s.lastBroadcast, b.Number)
@@ -49,9 +49,9 @@ func (s *State) listedMessage(id session.ID) *session.Message {
 	return nil
 }
 
-func (s *State) ensureList(node string) *broadcast.List {
+func (s *State) ensureList(node string) *fanout.Log {
 	if s.broadcasts[node] == nil {
-		s.broadcasts[node] = new(broadcast.List)
+		s.broadcasts[node] = new(fanout.Log)
 	}
 	return s.broadcasts[node]
 }
@@ -59,7 +59,7 @@ func (s *State) ensureList(node string) *broadcast.List {
 // RemoveBroadcastsCommand returns the command that removes broadcasts from the list of the
 // proposing node. The node has decided that at a membership index. Inherited ones stay if the
 // members have changed since, because the node may have got further sessions that need them.
-func RemoveBroadcastsCommand(index uint64, list []*broadcast.Broadcast) []byte {
+func RemoveBroadcastsCommand(index uint64, list []*fanout.Broadcast) []byte {
 	cmd := codec.AppendUint(command(kindRemoveBroadcasts), index)
 	for _, b := range list {
 		cmd = appendID(cmd, b.Msg.ID)
@@ -80,7 +80,7 @@ func (s *State) applyRemoveBroadcasts(node string, r *codec.Reader) error {
 	isCurrent := r.Uint() == s.membershipIndex
 	for r.More() {
 		id := readID(r)
-		key := broadcast.Key{FailedAt: r.Uint(), Number: r.Uint()}
+		key := fanout.Key{FailedAt: r.Uint(), Number: r.Uint()}
 		if r.Err() == nil && (isCurrent || key.FailedAt == 0) {
 			m := s.listedMessage(id)
 			s.ensureList(node).Remove(id, key)
@@ -93,7 +93,7 @@ func (s *State) applyRemoveBroadcasts(node string, r *codec.Reader) error {
 }
 
 // Broadcasts returns the list of a node, and a number that no position exceeds.
-func (s *State) Broadcasts(node string) (list []*broadcast.Broadcast, last uint64) {
+func (s *State) Broadcasts(node string) (list []*fanout.Broadcast, last uint64) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return s.broadcasts[node].All(), s.lastBroadcast
@@ -123,7 +123,7 @@ func (s *State) failoversInUse(node string) map[uint64]bool {
 
 // broadcastRecords returns the records of a snapshot. They may be written later, without the lock.
 func (s *State) broadcastRecords() (write func(*streamWriter)) {
-	lists := make(map[string][]*broadcast.Broadcast)
+	lists := make(map[string][]*fanout.Broadcast)
 	for node, list := range s.broadcasts {
 		lists[node] = list.All()
 	}

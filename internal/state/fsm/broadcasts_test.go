@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
-	"github.com/shoalmq/shoal/internal/state/broadcast"
+	"github.com/shoalmq/shoal/internal/state/fanout"
 	"github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/testkit/formattest"
 	"github.com/shoalmq/shoal/packets"
@@ -54,16 +54,16 @@ func snapshotBytes(t *testing.T, s *State) *bytes.Buffer {
 	return &b
 }
 
-func sampleBroadcast(number uint64) *broadcast.Broadcast {
+func sampleBroadcast(number uint64) *fanout.Broadcast {
 	m := &session.Message{ID: session.ID{Origin: 1, Number: number}, TopicName: "all", Payload: make([]byte, 1000)}
-	return &broadcast.Broadcast{Key: broadcast.Key{Number: number}, Msg: m, Index: 1}
+	return &fanout.Broadcast{Key: fanout.Key{Number: number}, Msg: m, Index: 1}
 }
 
 // missedBy returns how many broadcasts of its owner a session would take.
 func missedBy(s *State, id string) int {
 	p := s.Placement(id)
 	last := s.session(id).LastBroadcast
-	return len(s.broadcasts[p.Owner].Missed(&broadcast.Reader{
+	return len(s.broadcasts[p.Owner].Missed(&fanout.Reader{
 		Through: math.MaxUint64,
 		Filters: []string{"all"}, Position: last, Queued: last,
 		Failovers: append(slices.Clone(p.EarlierFailovers), p.FailoverIndex),
@@ -85,11 +85,11 @@ func TestEntryNamesABroadcastOfTheList(t *testing.T) {
 	require.NoError(t, s.Restore(snapshotBytes(t, s), nil))
 	require.Equal(t, []string{"2 0 all", "3 0 all"}, describeQueue(t, s, id))
 	list, last := s.Broadcasts("a")
-	require.Equal(t, []*broadcast.Broadcast{listed}, list)
+	require.Equal(t, []*fanout.Broadcast{listed}, list)
 	require.EqualValues(t, 9, last)
 }
 
-// A session sleeps through more failovers than it remembers of rerouted messages.
+// A session hibernates through more failovers than it remembers of rerouted messages.
 func TestSessionsFindTheirBroadcastsAfterManyFailovers(t *testing.T) {
 	names := []string{"a", "b", "c"}
 	s, _ := fleetState(30, names...)
@@ -200,7 +200,7 @@ func TestSnapshotHasTheMessageOfSeveralListsOnce(t *testing.T) {
 	require.NoError(t, s.Restore(snapshot, nil))
 	for _, node := range nodes {
 		list, _ := s.Broadcasts(node)
-		require.Equal(t, []*broadcast.Broadcast{sampleBroadcast(2)}, list)
+		require.Equal(t, []*fanout.Broadcast{sampleBroadcast(2)}, list)
 	}
 }
 

@@ -4,8 +4,8 @@ import (
 	"slices"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
-	"github.com/shoalmq/shoal/internal/state/broadcast"
 	"github.com/shoalmq/shoal/internal/state/dedup"
+	"github.com/shoalmq/shoal/internal/state/fanout"
 	"github.com/shoalmq/shoal/internal/state/record"
 	"github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
@@ -51,7 +51,7 @@ type Meta struct {
 }
 
 // Identifier is the state of a packet identifier that the client uses for QoS 2 messages. Every
-// exchange with it that began before the logical time Time is over, or its message is stored.
+// exchange with it that started before the logical time Time is over, or its message is stored.
 type Identifier struct {
 	Taken bool
 	Time  uint64
@@ -122,7 +122,7 @@ func (e *Encoder) Has(m *session.Message) bool {
 
 func (e *Encoder) isListed(m *session.Message) bool { return e.IsListed != nil && e.IsListed(m) }
 
-// Take returns the command, nil if there are no Changes, and begins a new one.
+// Take returns the command, nil if there are no Changes, and starts a new one.
 func (e *Encoder) Take() []byte {
 	cmd := e.buf
 	*e = Encoder{IsListed: e.IsListed}
@@ -244,8 +244,8 @@ type decoder struct {
 	msgs       []*session.Message
 	changes    Changes // result of next, which reuses its slices and maps
 	meta       Meta
-	now        int64           // the time of arrival of messages that are not timed
-	broadcasts *broadcast.List // of the proposing node; it may be nil
+	now        int64       // the time of arrival of messages that are not timed
+	broadcasts *fanout.Log // of the proposing node; it may be nil
 }
 
 func (s *State) newDecoder(r *codec.Reader) decoder {

@@ -17,7 +17,7 @@ var ErrSuperseded = errors.New("shoal: another node has claimed the client")
 // Claim is the command with which a node claims a client that connects to it.
 type Claim struct {
 	ClientID string
-	// Will is the client's encoded will, nil for none. It is a record that begins with the Will
+	// Will is the client's encoded will, nil for none. It is a record that starts with the Will
 	// Delay Interval and a byte for flags, of which package fsm uses the highest.
 	Will       []byte
 	CleanStart bool
@@ -323,7 +323,7 @@ func (s *State) applyRelease(node string, r *codec.Reader) any {
 	return nil
 }
 
-// SessionsCommand begins the command of a node that has restored sessions from its store, of which
+// SessionsCommand starts the command of a node that has restored sessions from its store, of which
 // the State does not know. The ClientIDs follow. The result is []uint64: for each ClientID, the
 // epoch with which the session now belongs to the node, or 0 if another node has claimed the
 // client.

@@ -26,7 +26,7 @@ const (
 	recordQoS2Entry                 // a session has another entry of QoS 2
 )
 
-// DedupRecordsCommand begins a command to which deduplication records are appended.
+// DedupRecordsCommand starts a command to which deduplication records are appended.
 func DedupRecordsCommand() []byte { return command(kindDedupRecords) }
 
 // RecordDelivered returns the record that a session has an entry. It returns nil if no record is

@@ -23,7 +23,7 @@ func inStore() *State {
 }
 
 // entryFrom returns the entry of a message that may be repeated. at is the time when its exchange
-// began.
+// started.
 func entryFrom(publisher string, seq, at uint64) *session.Entry {
 	return &session.Entry{Seq: seq, Fresh: true, Msg: &session.Message{
 		TopicName: "t", Publisher: publisher, Origin: &session.Origin{PacketID: 7, At: at},

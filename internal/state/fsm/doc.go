@@ -9,7 +9,7 @@
 //     a failed node;
 //   - which node serves a client, which node owns its session, and its wills (Placement);
 //   - the persistent sessions with their queues (Session), unless they are in a shared store;
-//   - the broadcasts that wait for the absent clients of each node (package broadcast);
+//   - the broadcasts that wait for the offline clients of each node (package fanout);
 //   - who has received which QoS 2 message that its publisher may send again (package dedup);
 //   - which member of a shared group gets a QoS 2 message of which there may be copies
 //     (DeliveryLock).

@@ -373,7 +373,7 @@ func (s *State) lastFailure(node string) uint64 {
 }
 
 // affects reports whether the node was down when a message was routed to it, or failed after that.
-// routed is the index of the last membership change that the sender had begun to apply before it
+// routed is the index of the last membership change that the sender had started to apply before it
 // chose the node.
 func (f *Failure) affects(routed uint64) bool { return f.Back == 0 || routed < f.Back }
 

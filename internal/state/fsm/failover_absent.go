@@ -13,7 +13,7 @@ import (
 // stand still for seconds. So that entry defers the sessions: it only changes their roles, which
 // name their owners and who publishes their wills. The routes of the failed node stay as they are,
 // and its successors inherit them: a message that matches one goes to all heirs, and each gives it
-// to its own sessions. The clients that were connected to the failed node are absent from then on.
+// to its own sessions. The clients that were connected to the failed node are offline from then on.
 //
 // A successor finds these sessions with Got, and announces their routes like any others. Then it
 // proposes AnnouncedCommand, and is no heir any more. The routes of the failed node are removed
@@ -28,7 +28,7 @@ import (
 const (
 	// AbsentLevel has introduced inherited routes, for many sessions in the State.
 	AbsentLevel = 6
-	// AllAbsentLevel defers the sessions of absent clients with any store, however few they are.
+	// AllAbsentLevel defers the sessions of offline clients with any store, however few they are.
 	AllAbsentLevel = 7
 	// BucketLevel gives these sessions to the successors in whole buckets; see bucketOf.
 	BucketLevel = 8
@@ -39,7 +39,7 @@ const (
 // Got returns the stored sessions that a node has got in the failover at a membership index and
 // still owns, in the order of their ClientIDs from first on. They include FailoverPlan.Sessions.
 // Any goroutine may call it, and the loop holds no lock. It gets the sessions as they were when it
-// began, and may keep them.
+// started, and may keep them.
 func (s *State) Got(node string, index uint64, first string) iter.Seq[*FailoverSession] {
 	return func(yield func(*FailoverSession) bool) {
 		isGot := func(r *role) bool { return r.owner == node && r.failoverIndex == index }
@@ -122,7 +122,7 @@ func (s *State) AppendFilters(filters []string, clientID string) []string {
 	return filters
 }
 
-// defersAbsent reports whether an eviction leaves the sessions of absent clients for later.
+// defersAbsent reports whether an eviction leaves the sessions of offline clients for later.
 func (s *State) defersAbsent(plan *FailoverPlan) bool {
 	switch {
 	case len(plan.candidates) == 0:
@@ -135,7 +135,7 @@ func (s *State) defersAbsent(plan *FailoverPlan) bool {
 	return plan.Level >= AllAbsentLevel
 }
 
-// defersOwn reports whether the applying node has restarted, and may leave the sessions of absent
+// defersOwn reports whether the applying node has restarted, and may leave the sessions of offline
 // clients for later.
 func (s *State) defersOwn(plan *FailoverPlan) bool {
 	return plan.Failed == plan.self && (!s.sharesStore() || s.store.Restored)
@@ -199,8 +199,8 @@ func bucketOf(clientID string) uint8 {
 }
 
 // distributeBuckets returns who gets the deferred sessions of a failed node in each bucket: the
-// candidate that owns the fewest stored sessions by then. Absent clients do not move by themselves,
-// so equal shares would let a rolling restart gather them on one node.
+// candidate that owns the fewest stored sessions by then. Offline clients do not move by
+// themselves, so equal shares would let a rolling restart gather them on one node.
 func (s *State) distributeBuckets(plan *FailoverPlan) (owners [buckets]string) {
 	var sizes [buckets]int
 	owned := make(map[string]int)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/testkit/alone"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 )
 
 // routeCounter counts the changes of routes that a State reports.
@@ -36,7 +37,7 @@ func (c *routeCounter) RouteEnded(r *Route, purge func(context.Context)) {
 	c.ended = append(c.ended, r.Node)
 }
 
-// fleetState returns a State of the nodes a, b and c, with n absent clients that take turns on
+// fleetState returns a State of the nodes a, b and c, with n offline clients that take turns on
 // owners.
 func fleetState(n int, owners ...string) (*State, *routeCounter) {
 	counter := new(routeCounter)
@@ -288,7 +289,7 @@ func BenchmarkFleet(b *testing.B) {
 	})
 }
 
-// BenchmarkChanges measures a message for a connected client, and one for an absent client.
+// BenchmarkChanges measures a message for a connected client, and one for an offline client.
 func BenchmarkChanges(b *testing.B) {
 	const n, together = 100_000, 100
 	for _, connected := range []bool{true, false} {
@@ -332,8 +333,8 @@ func TestFailoversDependOnlyOnTheReplicatedState(t *testing.T) {
 	unpack := func(s *State) {
 		s.unpackAll(func(*role) bool { return true })
 	}
-	for _, level := range []int{AllAbsentLevel, BucketLevel, ConnectedLevel} {
-		for _, shared := range []bool{false, true} {
+	for _, level := range longtest.Some(t, 1, []int{AllAbsentLevel, BucketLevel, ConnectedLevel}) {
+		for _, shared := range longtest.Some(t, 1, []bool{false, true}) {
 			want := fleetHistory(8, level, shared, "a", withWills(func(*State) {}))
 			require.Equal(t, want, fleetHistory(8, level, shared, "b", withWills(restore)), level)
 			require.Equal(t, want, fleetHistory(8, level, shared, "c", withWills(unpack)), level)

@@ -6,14 +6,14 @@ import (
 	"github.com/shoalmq/shoal/internal/base/codec"
 )
 
-// Below BucketLevel, an eviction chooses the owner of each absent session by itself, which takes a
+// Below BucketLevel, an eviction chooses the owner of each offline session by itself, which takes a
 // pass over all records. The results must stay as they are, because old logs are replayed, and
 // nodes of earlier releases apply the same entries. The caller holds s.mu for all methods here.
 
-// fewAbsent is the number of absent sessions up to which an eviction at AbsentLevel defers none.
+// fewAbsent is the number of offline sessions up to which an eviction at AbsentLevel defers none.
 const fewAbsent = 256
 
-// hasManyAbsent reports whether a node has more than fewAbsent sessions of absent clients. The
+// hasManyAbsent reports whether a node has more than fewAbsent sessions of offline clients. The
 // nodes do not share a store.
 func (s *State) hasManyAbsent(node string) bool {
 	n := 0
@@ -52,7 +52,7 @@ func (s *State) reassignByEpoch(index uint64, plan *FailoverPlan) ownerChoice {
 	return choose
 }
 
-// shareBounds returns the running sums of the candidates' shares of the absent sessions. At
+// shareBounds returns the running sums of the candidates' shares of the offline sessions. At
 // AllAbsentLevel, a share is what the candidate lacks of an even distribution.
 func (s *State) shareBounds(plan *FailoverPlan) (bounds []int) {
 	owned := make(map[string]int)

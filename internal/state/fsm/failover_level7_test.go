@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/state/session"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 )
 
 // quietNode ignores what a State reports.
@@ -124,7 +125,7 @@ func visit(s *State, random *rand.Rand, node string, shared bool) {
 
 // The hashes are those of fleetHistory in release 0.7.
 func TestEvictionsOfEarlierLevelsHaveTheirOldResults(t *testing.T) {
-	for _, c := range []struct {
+	for _, c := range longtest.Some(t, 1, []struct {
 		level  int
 		shared bool
 		want   uint64
@@ -134,7 +135,7 @@ func TestEvictionsOfEarlierLevelsHaveTheirOldResults(t *testing.T) {
 		{7, false, 0x6c2b5fa292924fec},
 		{6, true, 0x5569af252b19c4fb},
 		{7, true, 0x51e02d13cc6ffd40},
-	} {
+	}) {
 		require.Equal(t, c.want, fleetHistory(24, c.level, c.shared, "b", func(*State) {}), "%+v", c)
 	}
 }
@@ -161,7 +162,7 @@ func withWills(before func(s *State)) func(s *State) {
 
 // The hashes are those of release 0.9, which has packed none of these clients.
 func TestEvictionsOfEarlierLevelsHaveTheirOldResultsForWills(t *testing.T) {
-	for _, c := range []struct {
+	for _, c := range longtest.Some(t, 1, []struct {
 		level  int
 		shared bool
 		want   uint64
@@ -172,7 +173,7 @@ func TestEvictionsOfEarlierLevelsHaveTheirOldResultsForWills(t *testing.T) {
 		{7, true, 0x96cd6956405f366b},
 		{9, false, 0x33d5894fa9886963},
 		{9, true, 0x8e78dc7763ce59f1},
-	} {
+	}) {
 		got := fleetHistory(16, c.level, c.shared, "b", withWills(func(*State) {}))
 		require.Equal(t, c.want, got, "%+v", c)
 	}

@@ -55,7 +55,7 @@ func TestEntryIsSentOutOfOrder(t *testing.T) {
 	}
 }
 
-// A node begins to publish one of the wills of a client. The others have not begun.
+// A node starts to publish one of the wills of a client. The others have not started.
 func TestEachWillBeginsForItself(t *testing.T) {
 	s := newScenario()
 	s.do([]string{"up", "a"})
@@ -70,7 +70,7 @@ func TestEachWillBeginsForItself(t *testing.T) {
 	}
 }
 
-// Only the owner of a session ends it, also while its client is disconnected.
+// Only the owner of a session ends it, even while its client is disconnected.
 func TestOnlyTheOwnerEndsASession(t *testing.T) {
 	s := newScenario()
 	for _, step := range [][]string{

@@ -10,8 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
-	"github.com/shoalmq/shoal/internal/state/broadcast"
 	"github.com/shoalmq/shoal/internal/state/dedup"
+	"github.com/shoalmq/shoal/internal/state/fanout"
 	"github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/testkit/formattest"
 	"github.com/shoalmq/shoal/packets"
@@ -107,9 +107,9 @@ func formatOfCommands(t *testing.T, f *formattest.File) {
 	check("wills", WillsCommand(sampleState(t).Wills("client")))
 	check("no changes", NoChangesCommand())
 	check("add broadcast", AddBroadcastCommand(fullBroadcast(t)))
-	check("remove broadcasts", RemoveBroadcastsCommand(428, []*broadcast.Broadcast{fullBroadcast(t)}))
+	check("remove broadcasts", RemoveBroadcastsCommand(428, []*fanout.Broadcast{fullBroadcast(t)}))
 
-	// The packages node, admission and table have samples of what follows the kind of these.
+	// The packages node, bans and table have samples of what follows the kind of these.
 	f.Bytes("command, retain", RetainCommand())
 	f.Bytes("command, ban", BanCommand())
 	f.Bytes("command, table", TableCommand())
@@ -262,14 +262,15 @@ func formatOfInheritance(t *testing.T, f *formattest.File) []byte {
 	return kindsOfRecords(t, committed)
 }
 
-func fullBroadcast(t *testing.T) *broadcast.Broadcast {
+func fullBroadcast(t *testing.T) *fanout.Broadcast {
 	t.Helper()
-	b := &broadcast.Broadcast{
-		Key: broadcast.Key{FailedAt: 701, Number: 702}, Msg: formattest.Entry().Msg, Index: 703,
+	b := &fanout.Broadcast{
+		Key: fanout.Key{FailedAt: 701, Number: 702}, Msg: formattest.Entry().Msg, Index: 703,
 		ReroutedAt: 704, SentAt: 705, FirstBatch: 706, Except: []string{"a", "b"},
 		Repeats: session.ID{Origin: 707, Number: 708},
 	}
-	formattest.Full(t, b, "Broadcast.RightsEpoch", "Message.Retained", "Message.arrived")
+	formattest.Full(t, b, "Broadcast.RightsEpoch", "Message.Retained", "Message.arrived",
+		"Message.User")
 	return b
 }
 
@@ -291,7 +292,7 @@ func formatOfBroadcasts(t *testing.T, f *formattest.File) []byte {
 	require.NoError(t, s.Restore(bytes.NewReader(committed), nil))
 	require.Equal(t, committed, snapshotBytes(t, s).Bytes())
 	list, _ := s.Broadcasts("node")
-	require.Equal(t, []*broadcast.Broadcast{b}, list)
+	require.Equal(t, []*fanout.Broadcast{b}, list)
 	return append(kindsOfRecords(t, committed),
 		kindsOfRecords(t, level8Sample(t, "snapshot with broadcasts"))...)
 }

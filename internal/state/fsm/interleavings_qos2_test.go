@@ -20,10 +20,10 @@ import (
 //
 // The nodes are reduced to the rules of the broker (engine/publish_qos2.go and forward/reroute.go):
 //
-//   - A node records when each exchange began. For a message with DUP, it also records when the
-//     connection began.
+//   - A node records when each exchange started. For a message with DUP, it also records when the
+//     connection started.
 //   - The owner of the subscriber's session takes a message unless it knows that the session has
-//     had it. It accepts the message when all its earlier proposals are applied, also if the
+//     had it. It accepts the message when all its earlier proposals are applied, even if the
 //     session has had the message.
 //   - The publisher's node answers when the message is accepted and all nodes know that its
 //     packet identifier is in use.

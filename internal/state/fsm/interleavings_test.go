@@ -97,7 +97,7 @@ func (m *model) clone() *model {
 	return &c
 }
 
-// state returns the State after all steps. It begins with a session at node a.
+// state returns the State after all steps. It starts with a session at node a.
 func (m *model) state() *scenario {
 	s := newScenario()
 	for _, node := range []string{"a", "b", "c"} {

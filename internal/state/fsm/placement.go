@@ -49,7 +49,7 @@ type DueWill struct {
 const MaxFailures = 8
 
 // recordFailover records the membership index at which the session's owner failed. Of the old
-// failovers, it keeps those inUse and the ones just before; see broadcast.Broadcast.Addresses.
+// failovers, it keeps those inUse and the ones just before; see fanout.Broadcast.Addresses.
 func (p *Placement) recordFailover(index uint64, inUse map[uint64]bool) {
 	if p.FailoverIndex != 0 {
 		all := append(slices.Clone(p.EarlierFailovers), p.FailoverIndex)
@@ -73,7 +73,7 @@ func (p *Placement) dueNext(over bool) []DueWill {
 			d.Node = p.Successor
 			d.FailedOver = true
 		}
-		d.Waits = willDelay(p.Will) > 0 && !HasBegun(p.Will)
+		d.Waits = willDelay(p.Will) > 0 && !hasBegun(p.Will)
 		due = append(due, d)
 	}
 	for i := range due {
@@ -193,7 +193,7 @@ func (s *State) HasSession(clientID string) bool {
 }
 
 // EndedBy reports whether a client neither has a session nor is connected or connecting. If it
-// begins a session later, the epoch of that is greater than the one returned.
+// starts a session later, the epoch of that is greater than the one returned.
 func (s *State) EndedBy(clientID string) (epoch uint64, ended bool) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()

@@ -11,7 +11,7 @@ import (
 )
 
 // Every node has every client of the cluster, and most clients of a large fleet have nothing in
-// progress, whether they are connected or absent. The Placement of such a client, its will and its
+// progress, whether they are connected or offline. The Placement of such a client, its will and its
 // stored session are one record in a chunks.Map, which has no pointers. All other clients have
 // structs, in State.placements and State.sessions.
 //
@@ -19,7 +19,7 @@ import (
 // again at the end of the command if that is possible. The old record stays where it is meanwhile,
 // and is hidden by the Placement, because to remove it would copy its chunk once more. A connected
 // client is packed later, since more commands for it are likely to follow; see maxRecent. So is an
-// absent client whose long list of subscriptions has changed.
+// offline client whose long list of subscriptions has changed.
 //
 // Each node decides for itself which clients are records. So packing changes the effect of no
 // command, and does not show in a snapshot. The caller holds s.mu for all methods in this file.
@@ -33,7 +33,7 @@ type records struct {
 	roles     numbered[role]
 }
 
-// A record begins with the number of its role, and then these bits tell what follows.
+// A record starts with the number of its role, and then these bits tell what follows.
 const (
 	nameIsClientID   = 1 << iota // the name of the Placement's Creator is left out
 	withSameCreator              // the session has the Creator of the Placement

@@ -200,7 +200,7 @@ func TestLongListIsNotPackedForEachSubscription(t *testing.T) {
 		slices.Collect(s.session("device-0").Subscriptions.Filters()))
 }
 
-// An operator may subscribe an absent client to one filter after another.
+// An operator may subscribe an offline client to one filter after another.
 func TestLongListOfAnAbsentClientIsNotPackedForEachSubscription(t *testing.T) {
 	s, _ := fleetState(1, "a")
 	subscribe := func(filter string, size int) {

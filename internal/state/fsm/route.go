@@ -47,7 +47,7 @@ func readMembers(r *codec.Reader) Members {
 	return Members{All: int(r.Uint32()), Online: int(r.Uint32()), Queuing: int(r.Uint32())}
 }
 
-// RoutesCommand begins a command with the routes of a node. index is the membership index of the
+// RoutesCommand starts a command with the routes of a node. index is the membership index of the
 // last failover whose sessions these routes include.
 func RoutesCommand(index uint64) []byte { return codec.AppendUint(command(kindRoutes), index) }
 
@@ -134,7 +134,7 @@ func (s *State) groupRoutes(node string) (list []*Route) {
 	return list
 }
 
-// SetRoute updates the route of a node for a filter, which may begin with $share.
+// SetRoute updates the route of a node for a filter, which may start with $share.
 func (s *State) SetRoute(node, filter string, m Members) {
 	var rank uint64
 	if isShared(filter) {
@@ -205,7 +205,7 @@ func (s *State) RouteCounts(node string) map[string]int {
 
 // Routes returns the filters for which a node has subscribers, with those of shared groups, in
 // order. It leaves out what the node has inherited. Any goroutine may call it, and the loop holds
-// no lock. It gets the filters that the node had when the loop began.
+// no lock. It gets the filters that the node had when the loop started.
 func (s *State) Routes(node string) iter.Seq[string] {
 	return func(yield func(string) bool) {
 		for filter := range s.routesOf(node) {

@@ -12,7 +12,7 @@ import (
 // The replicated log decides which one that is, so no clock is needed. A node announces a new
 // Members.Period whenever it has a new first member. Its route then gets a rank behind all other
 // routes of the group, and keeps that rank for the period. So a member that returns is a standby,
-// even if it was away so briefly that its node never announced it as disconnected.
+// even if it was offline so briefly that its node never announced it as disconnected.
 //
 // In a log from before level 8, all periods and ranks are 0, and the names of the nodes decide.
 

@@ -299,7 +299,7 @@ func changesOf(args []string) *Changes {
 }
 
 func begun(will []byte) string {
-	if HasBegun(will) {
+	if hasBegun(will) {
 		return " that may have come"
 	}
 	return ""

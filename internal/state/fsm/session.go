@@ -28,7 +28,7 @@ type Session struct {
 	Entries []session.Entry
 	spooled *spooled // the entries that are not among Entries, or nil
 	Top     uint64   // the greatest number of all entries so far
-	// LastBroadcast is the position in the list of the owner, or 0; see package broadcast.
+	// LastBroadcast is the position in the list of the owner, or 0; see package fanout.
 	LastBroadcast uint64
 	// MaybeSentUpTo is the number up to which a failed node may have sent entries without telling
 	// the others.

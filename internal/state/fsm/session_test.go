@@ -136,7 +136,7 @@ func TestEndOfAnEarlierConnectionDoesNotCount(t *testing.T) {
 	}
 }
 
-// EndedBy never returns an epoch with which somebody could delete a session that exists or begins
+// EndedBy never returns an epoch with which somebody could delete a session that exists or starts
 // later, not even while the state is being restored.
 func TestEndedBy(t *testing.T) {
 	c := newScenario()

@@ -46,7 +46,7 @@ const (
 
 // generationShift is the number of lower bits of an epoch, which count claims. The upper bits are
 // the generation. Clusters that use the same store one after another have the generations 1, 2, and
-// so on. So a cluster that begins with the store of an earlier one has greater epochs than those
+// so on. So a cluster that starts with the store of an earlier one has greater epochs than those
 // that it finds there.
 const generationShift = 40
 
@@ -182,8 +182,8 @@ type Backlog struct {
 	// GroupInDoubt takes its place for lockable entries. A new cluster does not raise it, since
 	// they are not sent before the store knows of the connection; see MarkPossiblyDelivered.
 	GroupInDoubt uint64
-	// Newer and Older are the values that LastPaged had when the last two periods began, and Since
-	// is when the last one began, in Unix nanoseconds.
+	// Newer and Older are the values that LastPaged had when the last two periods started, and
+	// Since is when the last one started, in Unix nanoseconds.
 	Newer, Older uint64
 	Since        int64
 }

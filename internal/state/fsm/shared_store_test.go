@@ -27,7 +27,7 @@ func TestOneNodeReplacesTheMirrorWriter(t *testing.T) {
 	require.Equal(t, uint64(11), s.Store().Since)
 }
 
-// While one node copies the store to the new cluster, no other node begins to do so.
+// While one node copies the store to the new cluster, no other node starts to do so.
 func TestOneNodeRestoresTheStore(t *testing.T) {
 	s := newScenario().state
 	s.Apply(1, "a", StoreCommand(StoreBegin, 1))

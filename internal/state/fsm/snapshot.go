@@ -13,7 +13,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/chunks"
 	"github.com/shoalmq/shoal/internal/base/codec"
-	"github.com/shoalmq/shoal/internal/state/broadcast"
+	"github.com/shoalmq/shoal/internal/state/fanout"
 	"github.com/shoalmq/shoal/internal/state/record"
 	"github.com/shoalmq/shoal/internal/state/session"
 )
@@ -328,7 +328,7 @@ func (s *State) restore(kind byte, r *codec.Reader, rest *restoring) error {
 	case snapLink, snapLinked:
 		s.restoreLinks(kind, r, rest)
 	case snapBroadcast:
-		s.addBroadcast(r.String(), broadcast.Read(r))
+		s.addBroadcast(r.String(), fanout.Read(r))
 	case snapWholeEntry:
 		s.restoreEntry(rest, record.ReadEntry(r), r)
 	case snapSpool, snapSums, snapRun:

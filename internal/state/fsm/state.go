@@ -9,8 +9,8 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/chunks"
 	"github.com/shoalmq/shoal/internal/base/codec"
-	"github.com/shoalmq/shoal/internal/state/broadcast"
 	"github.com/shoalmq/shoal/internal/state/dedup"
+	"github.com/shoalmq/shoal/internal/state/fanout"
 	"github.com/shoalmq/shoal/internal/state/record"
 	"github.com/shoalmq/shoal/internal/state/session"
 )
@@ -32,7 +32,7 @@ type Node interface {
 	ClaimWithdrawn(owner, clientID string)
 	// WillClaimed tells the node that has the will of an earlier connection that the client has
 	// connected again. The will is cancelled if its delay was not over [MQTT-3.1.3-9]. It is due if
-	// it had no delay, or if the client has begun a new session [MQTT-3.1.2-8].
+	// it had no delay, or if the client has started a new session [MQTT-3.1.2-8].
 	WillClaimed(node, clientID string, epoch uint64, due bool)
 	// WillsChanged reports that Wills has changed for a client. It is called only if the nodes
 	// share a store. index is the command's index in the replicated log.
@@ -49,7 +49,7 @@ type Node interface {
 	// LocksChanged reports that LockHolder has changed for messages. index is the command's index
 	// in the replicated log.
 	LocksChanged(index uint64, messages []Digest)
-	// LocksAged reports that a new round of locks has begun. The present locks are forgotten
+	// LocksAged reports that a new round of locks has started. The present locks are forgotten
 	// within the next rounds.
 	LocksAged()
 	// StoreChanged reports that Store has changed.
@@ -92,8 +92,8 @@ type State struct {
 	recent         recentClients
 
 	backlog         backlog
-	broadcasts      map[string]*broadcast.List // by node
-	lastBroadcast   uint64                     // no position or broadcast has a greater number
+	broadcasts      map[string]*fanout.Log // by node
+	lastBroadcast   uint64                 // no position or broadcast has a greater number
 	locks           lockTable
 	store           Store
 	epoch           uint64 // the last that was given to a claim
@@ -123,7 +123,7 @@ func (s *State) reset() {
 	s.recent = recentClients{has: make(map[string]bool)}
 	s.locks = lockTable{byMessage: make(map[Digest]heldLock)}
 	s.store = Store{}
-	s.broadcasts = make(map[string]*broadcast.List)
+	s.broadcasts = make(map[string]*fanout.Log)
 	s.release(int(s.backlog.bytes.Load()), int(s.backlog.listed.Load()))
 	s.epoch = 0 // so that EndedBy excludes no session that is still to be restored
 	s.applied.Store(0)
@@ -173,13 +173,13 @@ const (
 
 func command(k kind) []byte { return append(record.New(), byte(k)) }
 
-// RetainCommand begins a command that Node.Retain applies.
+// RetainCommand starts a command that Node.Retain applies.
 func RetainCommand() []byte { return command(kindRetain) }
 
-// BanCommand begins a command that Node.Ban applies.
+// BanCommand starts a command that Node.Ban applies.
 func BanCommand() []byte { return command(kindBan) }
 
-// TableCommand begins a command that Node.Table applies.
+// TableCommand starts a command that Node.Table applies.
 func TableCommand() []byte { return command(kindTable) }
 
 // Apply applies a command that node has proposed, and returns its result. If the command cannot be
@@ -270,7 +270,7 @@ func IsUnreadable(err error) bool {
 }
 
 // MigrateCommand returns the command at which the nodes convert the state of the first release;
-// see package legacy. It changes no State by itself. It is a command of level 1 that no node
+// see migrate.FirstLog. It changes no State by itself. It is a command of level 1 that no node
 // proposes otherwise, so it needs no new level.
 func MigrateCommand() []byte { return SessionsCommand() }
 
@@ -296,14 +296,14 @@ func (s *State) MembershipIndex() uint64 {
 	return s.membershipIndex
 }
 
-// IsUnawaited reports whether a command retains a message of QoS 0, for which no client waits.
+// IsUnawaited reports whether a command retains a QoS 0 message, for which no client waits.
 func IsUnawaited(cmd []byte) bool {
 	r, err := record.Open(cmd)
 	return err == nil && kind(r.Byte()) == kindRetain && r.More() && r.Byte()&3 == 0
 }
 
 // MustNotBeRefused reports whether a command records what has already happened to sessions. If the
-// log refused it for lack of room, the other nodes would remember a session or an exchange that is
+// log refused it for lack of space, the other nodes would remember a session or an exchange that is
 // over. The nodes limit these commands themselves: one group of changes is proposed at a time, and
 // clients wait for the others.
 func MustNotBeRefused(cmd []byte) bool {

@@ -16,7 +16,7 @@ import (
 // node fails. For each will, one node at a time is responsible, until all nodes know that the
 // will was published.
 
-// flagBegun is set in the flags of an encoded will when a node has begun to publish it.
+// flagBegun is set in the flags of an encoded will when a node has started to publish it.
 const flagBegun = 1 << 7
 
 // WillDoneCommand returns the command for a will that was published or was cancelled. epoch is
@@ -64,7 +64,7 @@ func (s *State) applyBeginWill(node string, r *codec.Reader) any {
 	now := *s.placement(id)
 	start := WillFirst
 	begin := func(will *[]byte) {
-		if HasBegun(*will) {
+		if hasBegun(*will) {
 			start = WillRepeated
 		} else {
 			*will = withBegun(*will)
@@ -96,8 +96,8 @@ func willFlags(will []byte) (int, bool) {
 	return len(will) - len(r.Rest()), r.More()
 }
 
-// HasBegun reports whether a node has begun to publish an encoded will.
-func HasBegun(will []byte) bool {
+// hasBegun reports whether a node has started to publish an encoded will.
+func hasBegun(will []byte) bool {
 	at, ok := willFlags(will)
 	return ok && will[at]&flagBegun != 0
 }
@@ -220,7 +220,7 @@ type PendingWill struct {
 }
 
 // ClientsWithPendingWills returns the ClientIDs for which a node had PendingWills when the loop
-// began. Clients that have connected again come first, because their CONNECTs wait for the wills.
+// started. Clients that have connected again come first, because their CONNECTs wait for the wills.
 // The loop holds no lock.
 func (s *State) ClientsWithPendingWills(node string) iter.Seq[string] {
 	return func(yield func(string) bool) {
@@ -274,7 +274,7 @@ func (p *Placement) hasWillsOf(other *Placement) bool {
 	a, b := p.wills(), other.wills()
 	return slices.EqualFunc(a, b, func(a, b DueWill) bool {
 		return a.Epoch == b.Epoch && a.FailedOver == b.FailedOver &&
-			HasBegun(a.Will) == HasBegun(b.Will)
+			hasBegun(a.Will) == hasBegun(b.Will)
 	})
 }
 

@@ -12,9 +12,9 @@ import (
 )
 
 func TestFormat(t *testing.T) {
-	formattest.Full(t, formattest.Entry(), "Entry.counted", "Message.Retained",
+	formattest.Full(t, formattest.Entry(), "Entry.counted", "Message.Retained", "Message.User",
 		"Message.arrived", "Entry.Source", "Entry.Listed",
-		"Entry.Broadcast", "Entry.SharesBody") // package spool has that one
+		"Entry.Broadcast", "Entry.SharesBody") // package sessionkv has that one
 	formattest.Check(t, func(f *formattest.File) {
 		f.Bytes("version", New())
 		f.Constants("flags of a message", "FlagRetain")
@@ -45,6 +45,13 @@ func TestFormat(t *testing.T) {
 		few.SetDurability(1)
 		entry("entry, few properties", session.Entry{Msg: few})
 		entry("entry, timed", session.Entry{Msg: formattest.Timed()})
+		named := func(name string, m *session.Message, publisher, user string) {
+			m.Publisher, m.User = publisher, user
+			entry(name, session.Entry{Msg: m})
+		}
+		named("entry, with a user", formattest.Timed(), "publisher", "user")
+		named("entry, with a user and no time", formattest.Message(), "", "user")
+		named("entry, with names from the topic", formattest.Timed(), "opic", "pi")
 		f.Bytes("version with a timed message", NewFor(formattest.Timed()))
 	})
 }

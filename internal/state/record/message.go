@@ -1,6 +1,7 @@
 package record
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -20,9 +21,14 @@ const (
 	flagOrigin     = 1 << 7
 )
 
-// markTimed and the time of arrival come before the first byte of a timed message. That byte is
-// never markTimed, because there is no QoS 3.
-const markTimed = 3
+// A mark may come before the first byte of a message. Its two lower bits are set, which they never
+// are in that byte, because there is no QoS 3.
+const (
+	markTimed = 3 // the time of arrival follows, unless the mark also has markUntimed
+	// markNames: the publisher and the user are encoded by appendName. It is new in level 11.
+	markNames   = 1 << 2
+	markUntimed = 1 << 3
+)
 
 // AppendArrival appends a time of arrival, which is given in Unix nanoseconds.
 func AppendArrival(b []byte, nano int64) []byte {
@@ -40,8 +46,23 @@ func ReadArrival(r *codec.Reader) (nano int64) {
 
 // AppendMessage appends a message, without version byte: it is part of larger records.
 func AppendMessage(b []byte, m *session.Message) []byte {
+	return appendMessage(b, m, m.TopicName, m.User != "")
+}
+
+// AppendWithoutTopic is AppendMessage for a record in memory, whose key has the topic.
+func AppendWithoutTopic(b []byte, m *session.Message) []byte {
+	return appendMessage(b, m, "", true)
+}
+
+func appendMessage(b []byte, m *session.Message, topic string, hasNames bool) []byte {
+	mark := byte(markTimed)
+	if hasNames {
+		mark |= markNames
+	}
 	if m.IsTimed() {
-		b = AppendArrival(append(b, markTimed), m.ArrivedAt())
+		b = AppendArrival(append(b, mark), m.ArrivedAt())
+	} else if hasNames {
+		b = append(b, mark|markUntimed)
 	}
 	flags := byte(m.QoS) | m.Durability()<<flagDurability
 	if m.Retain {
@@ -59,8 +80,12 @@ func AppendMessage(b []byte, m *session.Message) []byte {
 	b = append(b, flags)
 	b = codec.AppendUint(b, m.ID.Origin)
 	b = codec.AppendUint(b, m.ID.Number)
-	b = codec.AppendString(b, m.TopicName)
-	b = codec.AppendString(b, m.Publisher)
+	b = codec.AppendString(b, topic)
+	if hasNames {
+		b = appendName(appendName(b, m.Publisher, m.TopicName), m.User, m.Publisher)
+	} else {
+		b = codec.AppendString(b, m.Publisher)
+	}
 	if m.Expires != 0 {
 		b = codec.AppendUint(b, uint64(m.Expires))
 	}
@@ -71,6 +96,31 @@ func AppendMessage(b []byte, m *session.Message) []byte {
 		b = AppendOrigin(b, m.Origin)
 	}
 	return codec.AppendBytes(b, m.Payload)
+}
+
+// appendName appends a name, or only its position if it occurs in a text that the reader already
+// has. A topic often contains the ClientID, and a ClientID the user.
+func appendName(b []byte, name, known string) []byte {
+	at := strings.Index(known, name)
+	if at < 0 || name == "" {
+		return append(codec.AppendUint(b, uint64(len(name))<<1), name...)
+	}
+	return codec.AppendUint(codec.AppendUint(b, uint64(len(name))<<1|1), uint64(at))
+}
+
+// viewName reads what appendName wrote. The result refers to the record, or to known.
+func viewName(r *codec.Reader, known string) string {
+	n := r.Uint()
+	length := n >> 1
+	if n&1 == 0 {
+		return r.StringRefOf(length)
+	}
+	at := r.Uint()
+	if at > uint64(len(known)) || length > uint64(len(known))-at {
+		r.Fail()
+		return ""
+	}
+	return known[at : at+length]
 }
 
 // AppendOrigin appends the exchange by which a message came from its publisher.
@@ -94,17 +144,25 @@ func ReadMessage(r *codec.Reader) *session.Message {
 	m := new(session.Message)
 	ViewMessage(r, m)
 	m.TopicName = strings.Clone(m.TopicName)
-	m.Publisher = strings.Clone(m.Publisher)
+	names := strings.Clone(m.Publisher + m.User)
+	m.Publisher, m.User = names[:len(m.Publisher)], names[len(m.Publisher):]
 	return m
 }
 
-// ViewMessage is ReadMessage into m, whose topic and publisher then refer to the record too.
-func ViewMessage(r *codec.Reader, m *session.Message) {
+// ViewMessage is ReadMessage into m, whose names then refer to the record too.
+func ViewMessage(r *codec.Reader, m *session.Message) { ViewWithTopic(r, m, "") }
+
+// ViewWithTopic is ViewMessage for the result of AppendWithoutTopic.
+func ViewWithTopic(r *codec.Reader, m *session.Message, topic string) {
 	*m = session.Message{}
+	var mark byte
 	flags := r.Byte()
-	if flags == markTimed {
-		m.SetArrivedAt(ReadArrival(r))
-		m.SetTimed(true)
+	if flags&markTimed == markTimed {
+		mark = flags
+		if mark&markUntimed == 0 {
+			m.SetArrivedAt(ReadArrival(r))
+			m.SetTimed(true)
+		}
 		flags = r.Byte()
 	}
 	m.QoS = packets.QoS(flags & 3)
@@ -112,8 +170,13 @@ func ViewMessage(r *codec.Reader, m *session.Message) {
 	m.SetDurability(flags >> flagDurability & 3)
 	m.ID.Origin = r.Uint()
 	m.ID.Number = r.Uint()
-	m.TopicName = r.StringRef()
-	m.Publisher = r.StringRef()
+	m.TopicName = cmp.Or(r.StringRef(), topic)
+	if mark&markNames != 0 {
+		m.Publisher = viewName(r, m.TopicName)
+		m.User = viewName(r, m.Publisher)
+	} else {
+		m.Publisher = r.StringRef()
+	}
 	if flags&flagExpires != 0 {
 		m.Expires = int64(r.Uint())
 	}

@@ -1,9 +1,9 @@
 // Package record encodes application messages and the entries of session queues, as the broker
 // stores them and as nodes send them to each other. It builds on package codec.
 //
-// A record begins with a version (New, Open). Messages and entries are parts of records and have
-// no version of their own. What a Read function returns may refer to the memory of the record;
-// each function says so.
+// A record starts with a version (New, Open). Messages and entries are parts of records and have no
+// version of their own. What a Read function returns may refer to the memory of the record; each
+// function says so.
 package record
 
 import (
@@ -19,15 +19,15 @@ var ErrVersion = errors.New("shoal: record of an unknown version")
 
 const (
 	version = 1
-	// timedVersion begins a record in a store whose message is timed, so that an earlier release
-	// refuses the record and does not misread it. Package spool has the versions 2 and 4.
+	// timedVersion starts a record in a store whose message is timed, so that an earlier release
+	// refuses the record and does not misread it. Package sessionkv has the versions 2 and 4.
 	timedVersion = 3
 )
 
-// New begins a record.
+// New starts a record.
 func New() []byte { return Append(make([]byte, 0, 64)) }
 
-// NewFor begins a record for a store that will contain m.
+// NewFor starts a record for a store that will contain m.
 func NewFor(m *session.Message) []byte {
 	if m.IsTimed() {
 		return append(make([]byte, 0, 64), timedVersion)
@@ -35,7 +35,7 @@ func NewFor(m *session.Message) []byte {
 	return New()
 }
 
-// Append begins a record at the end of b.
+// Append starts a record at the end of b.
 func Append(b []byte) []byte { return append(b, version) }
 
 // Open checks the version of a record and returns a reader of the rest, which refers to b.

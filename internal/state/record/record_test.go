@@ -22,7 +22,7 @@ func TestEntriesAreReadAsTheyWereWritten(t *testing.T) {
 		Share: "$share/g/a", SubIDs: []uint32{1, 268_435_455},
 		Msg: &session.Message{
 			ID: session.ID{Origin: 3, Number: 4}, TopicName: "a/b", Payload: []byte("payload"),
-			Publisher: "client", Expires: 12345, QoS: 2, Retain: true,
+			Publisher: "client", User: "user", Expires: 12345, QoS: 2, Retain: true,
 			Origin: &session.Origin{PacketID: 5, Will: 6, At: 7, Again: 8},
 			Properties: &packets.Properties{
 				PayloadFormatIndicator: packets.Some(byte(1)), ContentType: packets.Some("text"),
@@ -34,7 +34,7 @@ func TestEntriesAreReadAsTheyWereWritten(t *testing.T) {
 	full.Msg.SetDurability(3)
 	full.Msg.SetArrivedAt(1 << 60)
 	full.Msg.SetTimed(true)
-	requireNoZeroField(t, full, "Broadcast", "SharesBody") // package spool stores the latter
+	requireNoZeroField(t, full, "Broadcast", "SharesBody") // package sessionkv stores the latter
 	requireNoZeroField(t, *full.Msg, "Retained")           // sessions do not look at it
 	bare := session.Entry{Msg: &session.Message{TopicName: "a", Payload: []byte{}}}
 	for name, want := range map[string]session.Entry{"all": full, "nothing": bare} {

@@ -19,7 +19,7 @@ type ackBatches struct {
 	total uint32 // acknowledgements so far
 	last  int64  // time of the last of them, or when nothing was in flight
 
-	// The present run of acknowledgements began at start, after a pause, and has count of them.
+	// The present run of acknowledgements started at start, after a pause, and has count of them.
 	// inFlight is the number of messages at its start, or 0 if none waited or the run is judged.
 	start, pause    int64
 	count, inFlight int
@@ -30,7 +30,7 @@ const (
 	batchGrowth   = 4
 )
 
-// newAckBatches begins to watch a client that has acknowledged total messages.
+// newAckBatches starts to watch a client that has acknowledged total messages.
 func newAckBatches(total uint32, now int64) *ackBatches {
 	return &ackBatches{total: total, last: now, start: now}
 }

@@ -7,12 +7,11 @@
 //
 // # Towards the client
 //
-// Messages of QoS 1 and 2 are in one queue, in the order in which they were accepted. The
-// front part of the queue is in flight: it has packet identifiers and waits for
-// acknowledgements. The rest waits for the window, that is for the client's Receive Maximum, for
-// its rate, and for room in the outbox. Messages of QoS 0 are encoded at once or dropped. After a
-// reconnect everything in flight is sent again, in the original order and with its
-// identifiers [MQTT-4.4.0-1].
+// QoS 1 and 2 messages are in one queue, in the order in which they were accepted. The front part
+// of the queue is in flight: it has packet identifiers and waits for acknowledgements. The rest
+// waits for the window, that is for the client's Receive Maximum, for its rate, and for space in
+// the outbox. QoS 0 messages are encoded at once or dropped. After a reconnect everything in flight
+// is sent again, in the original order and with its identifiers [MQTT-4.4.0-1].
 //
 // # From the client
 //
@@ -22,7 +21,7 @@
 // # Limits
 //
 // The queue is bounded in messages and in bytes (Limits). A message that finds it full is dropped,
-// or drops the oldest waiting one, as Limits.DropOldest says; see also Entry.IsDroppable.
+// or drops the oldest waiting one, as Limits.DropOldest says; see oldest.go.
 // With Limits.Wait the queue takes up to as much again while the client makes progress, and Offer
 // returns how long the publisher must be delayed. Each drop is reported to the Log.
 package session

@@ -7,8 +7,8 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// SendQoS0 encodes a message of QoS 0 into the outbox. It returns false if the client does not
-// accept a packet of this size, or if a Taker has no room.
+// SendQoS0 encodes a QoS 0 message into the outbox. It returns false if the client does not accept
+// a packet of this size, or if a Taker has no space.
 func (s *Session) SendQoS0(out *outbox.Buffer, e *Entry, now int64) bool {
 	return s.takerHasRoom(e) && s.within(e.Msg) && s.appendPublish(out, e, false, now)
 }
@@ -41,7 +41,7 @@ func (s *Session) appendPublish(out *outbox.Buffer, e *Entry, dup bool, now int6
 	m := e.Msg
 	v5 := s.conn.Version >= packets.V5
 	if v5 && (m.Properties != nil || m.Expires != 0 || len(e.SubIDs) > 0 ||
-		s.conn.TopicAliasMaximum > 0) {
+		s.conn.TopicAliasMaximum > 0 || e.Retain && s.conn.BridgeSince != 0) {
 		return s.appendFull(out, e, dup, now)
 	}
 	name := s.topic(e)
@@ -61,7 +61,7 @@ func (s *Session) appendPublish(out *outbox.Buffer, e *Entry, dup bool, now int6
 		head += len(m.Payload)
 	}
 	b := out.Reserve(head)
-	b = append(b, FirstByte(e.QoS, dup, e.Retain))
+	b = append(b, firstByte(e.QoS, dup, e.Retain))
 	b = appendVarint(b, remaining)
 	b = append(b, byte(len(name)>>8), byte(len(name)))
 	b = append(b, name...)
@@ -101,6 +101,10 @@ func (s *Session) prepare(p *packets.Publish, e *Entry, dup bool, now int64) (al
 		p.Properties = *m.Properties
 		s.unmountResponse(&p.Properties, m.Publisher)
 	}
+	if since := s.conn.BridgeSince; e.Retain && since != 0 {
+		list := &p.Properties.UserProperties
+		*list = StateArrival(*list, m.ArrivedAt(), now, Peer{since, s.inWindow == 0})
+	}
 	p.Properties.SubscriptionIdentifiers = Identifiers(e.SubIDs) // [MQTT-3.3.4-3]
 	p.Properties.MessageExpiryInterval = m.ExpiryInterval(now)
 	alias, known := s.aliases.lookup(p.TopicName, s.conn.TopicAliasMaximum)
@@ -134,7 +138,7 @@ func (s *Session) appendFull(out *outbox.Buffer, e *Entry, dup bool, now int64) 
 	return true
 }
 
-// ResponsePrefix begins the Response Topics that Broker.Request generates. 26 random letters and
+// ResponsePrefix starts the Response Topics that Broker.Request generates. 26 random letters and
 // digits follow.
 const ResponsePrefix = "response/"
 
@@ -162,8 +166,8 @@ func (s *Session) fits(remaining int) bool {
 
 const maxRemaining = 268_435_455
 
-// FirstByte returns the first byte of a PUBLISH.
-func FirstByte(qos packets.QoS, dup, retain bool) byte {
+// firstByte returns the first byte of a PUBLISH.
+func firstByte(qos packets.QoS, dup, retain bool) byte {
 	b := byte(packets.TypePublish)<<4 | byte(qos)<<1
 	if dup {
 		b |= 8

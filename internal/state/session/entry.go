@@ -1,8 +1,6 @@
 package session
 
-import (
-	"github.com/shoalmq/shoal/packets"
-)
+import "github.com/shoalmq/shoal/packets"
 
 // State is the state of an Entry's delivery.
 type State byte
@@ -47,12 +45,12 @@ type Entry struct {
 	// Fresh is set while the publisher may still publish the message again, because the exchange
 	// of QoS 2 is not complete.
 	Fresh bool
-	// SharesBody is set if the store has the payload apart from the entry; see package spool.
+	// SharesBody is set if the store has the payload apart from the entry; see package sessionkv.
 	SharesBody bool
 	// Broadcast is set if many sessions get the message, and so share its memory. It is not stored.
 	Broadcast bool
-	// Listed is set if the session has taken the message from the list of broadcasts; see
-	// quota.Part.
+	// Listed is set if the session has taken the message from the fan-out log; see
+	// limits.Part.
 	Listed bool
 	// counted is the cost of the message while it counts against the client's Receive Maximum on
 	// this connection, and otherwise 0. So an acknowledgement need not read the message, which has
@@ -102,13 +100,14 @@ const (
 	InDoubt                 // it has QoS 0, and a failed node may have sent it
 	Requeued                // a new entry at the end of the same queue has the message
 	Removed                 // the caller of RemoveReserved knows why, and reports that
+	Replaced                // a later entry has the same topic; see Latest
 )
 
 // String returns the name of the reason in metrics and events.
 func (w Why) String() string {
 	return [...]string{
 		"acknowledged", "refused", "expired", "too_large", "outside", "queue_full",
-		"withdrawn", "withheld", "sent_once", "in_doubt", "requeued", "removed",
+		"withdrawn", "withheld", "sent_once", "in_doubt", "requeued", "removed", "replaced",
 	}[w]
 }
 

@@ -10,7 +10,7 @@ const (
 	Denied // the entry ends as Withheld
 )
 
-// Gate decides whether the client may get an entry. SendQueued asks it when the entry is next, also
+// Gate decides whether the client may get an entry. SendQueued asks it when the entry is next, even
 // if the entry was sent on an earlier connection, and also if the window is full. Decide is called
 // with the session's lock held, and must neither block nor change the session.
 type Gate interface {

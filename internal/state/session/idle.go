@@ -15,7 +15,7 @@ type Idle struct {
 
 // Idle returns the state of the Session. ok is false if it is not idle.
 func (s *Session) Idle() (idle Idle, ok bool) {
-	if s.attached || s.out.n > 0 || s.Reserved() > 0 || len(s.in) > 0 || s.locking.open ||
+	if s.attached || s.out.n > 0 || s.Reserved() > 0 || s.in.count() > 0 || s.locking.open ||
 		s.pacing != nil && len(s.pacing.discarded) > 0 ||
 		s.paged != nil && len(s.paged.Groups) > 0 {
 		return idle, false

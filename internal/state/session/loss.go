@@ -38,8 +38,11 @@ func (s *Session) ConfirmLoss() {
 // whose messages are known to have reached all their recipients.
 func (s *Session) ReleaseAll() (accepted map[uint16]bool) {
 	accepted = make(map[uint16]bool)
-	for id, r := range s.in {
-		if r.token == nil && !r.open {
+	if s.in == nil {
+		return accepted
+	}
+	for _, id := range s.in.ids.all() {
+		if s.in.tokens[id] == nil && !s.in.open.has(id) {
 			accepted[id] = true
 		}
 		s.Release(id)

@@ -2,6 +2,7 @@ package session
 
 import (
 	"bytes"
+	"encoding/binary"
 	"strings"
 
 	"github.com/shoalmq/shoal/packets"
@@ -13,6 +14,13 @@ type ID struct {
 	Number uint64
 }
 
+// Bytes returns the ID as the application gets it.
+func (id ID) Bytes() (b [16]byte) {
+	binary.BigEndian.PutUint64(b[:8], id.Origin)
+	binary.BigEndian.PutUint64(b[8:], id.Number)
+	return b
+}
+
 // Origin identifies a publication independently of the ID of its Message. It is used if the message
 // may be published again through another node, where it gets another ID. It is either the exchange
 // of QoS 2 with the publisher, or, for a will, the connection. All times are logical times; see
@@ -21,7 +29,7 @@ type Origin struct {
 	PacketID uint16
 	Will     uint64 // the epoch of the connection if the message is a will; otherwise 0
 	At       uint64 // when the exchange began
-	// Again is the time at which the connection began on which the publisher has sent the message
+	// Again is the time at which the connection started on which the publisher has sent the message
 	// again, 0 if it has not.
 	Again uint64
 }
@@ -38,6 +46,8 @@ type Message struct {
 	Properties *packets.Properties
 	// Publisher is the ClientID of the publisher.
 	Publisher string
+	// User is the name under which the publisher was authenticated, or "".
+	User string
 	// Origin is nil unless the message may be published again through another node.
 	Origin *Origin
 	// Expires is the time at which the message expires, in Unix nanoseconds; 0 means never.
@@ -116,7 +126,7 @@ func propertiesCost(p *packets.Properties) int {
 // Memory returns about how many bytes of memory the message takes.
 func (m *Message) Memory() int {
 	const properties, userProperty = 320, 32
-	n := m.Cost() + len(m.Publisher)
+	n := m.Cost() + len(m.Publisher) + len(m.User)
 	if m.Properties != nil {
 		n += properties + userProperty*len(m.Properties.UserProperties)
 	}
@@ -135,18 +145,23 @@ func (m *Message) ExpiryInterval(now int64) (interval packets.Optional[uint32]) 
 	return packets.Some(uint32((max(0, m.Expires-now) + second - 1) / second))
 }
 
-// NewMessage copies a decoded PUBLISH and the ClientID of its publisher into new memory.
-func NewMessage(p *packets.Publish, publisher string, now int64) *Message {
-	m, text := allocate(len(p.TopicName) + len(publisher) + len(p.Payload))
+// NewMessage copies a decoded PUBLISH into new memory. The message has no publisher.
+func NewMessage(p *packets.Publish, now int64) *Message { return NewMessageOf(p, "", "", now) }
+
+// NewMessageOf is NewMessage, and also copies the ClientID and the user of the publisher.
+func NewMessageOf(p *packets.Publish, publisher, user string, now int64) *Message {
+	m, text := allocate(len(p.TopicName) + len(publisher) + len(user) + len(p.Payload))
 	if text == nil { // Join does not clear the memory before it fills it
-		text = bytes.Join([][]byte{aliasBytes(p.TopicName), aliasBytes(publisher), p.Payload}, nil)
+		text = bytes.Join([][]byte{
+			aliasBytes(p.TopicName), aliasBytes(publisher), aliasBytes(user), p.Payload,
+		}, nil)
 	} else {
-		text = append(append(append(text, p.TopicName...), publisher...), p.Payload...)
+		text = append(append(text, p.TopicName...), publisher...)
+		text = append(append(text, user...), p.Payload...)
 	}
-	m.TopicName = aliasString(text[:len(p.TopicName)])
-	text = text[len(p.TopicName):]
-	m.Publisher = aliasString(text[:len(publisher)])
-	m.Payload = text[len(publisher):]
+	m.TopicName, text = aliasString(text[:len(p.TopicName)]), text[len(p.TopicName):]
+	m.Publisher, text = aliasString(text[:len(publisher)]), text[len(publisher):]
+	m.User, m.Payload = aliasString(text[:len(user)]), text[len(user):]
 	m.QoS = p.QoS
 	m.Retain = p.Retain
 	m.arrived.set(now)
@@ -158,8 +173,9 @@ func NewMessage(p *packets.Publish, publisher string, now int64) *Message {
 }
 
 // OwnText copies the topic, the publisher and the payload of a message that no session has yet
-// into one piece of new memory.
+// into one piece of new memory. The user gets memory of its own.
 func (m *Message) OwnText() {
+	m.User = strings.Clone(m.User)
 	at := strings.Index(m.TopicName, m.Publisher) // the topic often names the device
 	publisher := ""
 	if at < 0 {
@@ -174,7 +190,7 @@ func (m *Message) OwnText() {
 
 const second = int64(1e9)
 
-// allocate returns a Message and, if its text of n bytes is short, room for that in the same
+// allocate returns a Message and, if its text of n bytes is short, space for that in the same
 // memory, since each allocation takes time.
 func allocate(n int) (m *Message, text []byte) {
 	switch {
@@ -219,13 +235,25 @@ func ForwardedProperties(p *packets.Properties) *packets.Properties {
 		f.CorrelationData = append([]byte{}, p.CorrelationData...)
 	}
 	if len(p.UserProperties) > 0 {
-		f.UserProperties = make([]packets.UserProperty, len(p.UserProperties))
-		for i, u := range p.UserProperties {
-			f.UserProperties[i] = packets.UserProperty{
-				Key:   strings.Clone(u.Key),
-				Value: strings.Clone(u.Value),
-			}
-		}
+		f.UserProperties = cloneUserProperties(p.UserProperties)
 	}
 	return f
+}
+
+// cloneUserProperties copies all keys and values into one piece of memory.
+func cloneUserProperties(list []packets.UserProperty) []packets.UserProperty {
+	size := 0
+	for _, u := range list {
+		size += len(u.Key) + len(u.Value)
+	}
+	text := make([]byte, 0, size)
+	clone := func(s string) string {
+		text = append(text, s...)
+		return aliasString(text[len(text)-len(s):])
+	}
+	own := make([]packets.UserProperty, len(list))
+	for i, u := range list {
+		own[i] = packets.UserProperty{Key: clone(u.Key), Value: clone(u.Value)}
+	}
+	return own
 }

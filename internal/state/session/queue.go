@@ -6,18 +6,23 @@ import (
 	"github.com/shoalmq/shoal/internal/base/pace"
 )
 
-// Push appends a message of QoS 1 or 2 to the queue, and reports whether there was room. If the
-// queue is full, Push drops this message or the oldest ones. An empty queue accepts a message of
-// any size, since the message could otherwise never be delivered. SendQueued sends the message.
+// Push appends a QoS 1 or 2 message to the queue, and reports whether there was space. If the queue
+// is full, Push drops this message or the oldest ones. An empty queue accepts a message of any
+// size, since the message could otherwise never be delivered. SendQueued sends the message.
 func (s *Session) Push(e Entry) bool { return s.pushWithinLimits(&e) }
 
 func (s *Session) pushWithinLimits(e *Entry) bool {
 	cost := e.Msg.Cost()
 	for s.full(cost) {
-		if !s.limits.DropOldest || cost > s.limits.QueuedBytes || !s.dropOldest() {
-			s.refuse(*e)
-			return false
+		mayDrop := s.limits.DropOldest && cost <= max(s.limits.QueuedBytes, s.most().Bytes)
+		if mayDrop && s.dropOldest() {
+			continue
 		}
+		if mayDrop && s.paged != nil {
+			break // see HasSurplus
+		}
+		s.refuse(*e)
+		return false
 	}
 	s.push(e)
 	return true
@@ -145,7 +150,7 @@ func (s *Session) DropsUnsent() bool {
 		(2*s.live >= s.limits.QueuedMessages || 2*s.bytes >= s.limits.QueuedBytes)
 }
 
-// full reports whether there is no room for a message.
+// full reports whether there is no space for a message.
 func (s *Session) full(cost int) bool {
 	return (!s.attached || s.slowsDown(cost)) && s.size().lacksRoom(s.most(), cost)
 }
@@ -168,7 +173,7 @@ func (s *Session) Full(m *Message) bool { return s.full(m.Cost()) }
 // search again. It is much longer than the search takes. For 100,000 entries it is 0.1 s.
 const searchPause = int64(time.Microsecond)
 
-// Expire removes messages that have expired [MQTT-3.3.2-5], if there is otherwise no room for m.
+// Expire removes messages that have expired [MQTT-3.3.2-5], if there is otherwise no space for m.
 func (s *Session) Expire(m *Message, now int64) {
 	if s.firstExpiry != 0 && s.full(m.Cost()) {
 		s.ExpireDue(now)
@@ -229,18 +234,6 @@ func (s *Session) push(e *Entry) {
 	s.log.Enqueued(p)
 }
 
-func (s *Session) dropOldest() bool {
-	for i := max(s.sent, int(s.gap)); i < s.out.n; i++ {
-		if e := s.out.at(i); e.IsDroppable() {
-			s.gap = uint32(i + 1)
-			s.end(e, QueueFull)
-			return true
-		}
-	}
-	s.gap = uint32(s.out.n)
-	return false
-}
-
 // end ends the delivery of an entry, and removes completed entries from the front of the queue.
 func (s *Session) end(e *Entry, why Why) {
 	s.finish(e, why)
@@ -287,7 +280,11 @@ func (s *Session) compact() {
 		s.scattered = false
 		s.dropIndex()
 	}
-	if s.out.n > 4*s.live+256 {
+	inMemory := s.live
+	if s.paged != nil {
+		inMemory -= s.paged.Len
+	}
+	if s.out.n > 4*inMemory+256 {
 		s.sent, s.next = s.out.compact(s.sent, s.next)
 		s.gap = 0
 	}

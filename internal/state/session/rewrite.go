@@ -18,8 +18,8 @@ import (
 // firstMark is greater than every Subscription Identifier (section 3.8.2.1.2).
 const firstMark = 1 << 28
 
-// IsMark reports whether a number among Subscription Identifiers is a mark.
-func IsMark(id uint32) bool { return id>>28 == 1 }
+// isMark reports whether a number among Subscription Identifiers is a mark.
+func isMark(id uint32) bool { return id>>28 == 1 }
 
 // MarkOf returns the mark of a Rewrite. It depends only on the client's template, so that it stays
 // the same when rules are added or removed.
@@ -29,10 +29,10 @@ func MarkOf(r *topics.Rewrite) uint32 {
 
 // Identifiers returns ids without the marks. It does not change ids.
 func Identifiers(ids []uint32) []uint32 {
-	if !slices.ContainsFunc(ids, IsMark) {
+	if !slices.ContainsFunc(ids, isMark) {
 		return ids
 	}
-	return slices.DeleteFunc(slices.Clone(ids), IsMark)
+	return slices.DeleteFunc(slices.Clone(ids), isMark)
 }
 
 // Topics is what interceptors have decided about the topics of a connection, in the client's names.
@@ -95,7 +95,7 @@ func (t *Topics) ToBrokerAndBack(topic string) (string, *topics.Rewrite) {
 // ToClient returns the name under which a client gets a message for subscriptions with these
 // identifiers.
 func (t *Topics) ToClient(name string, ids []uint32) string {
-	if t == nil || !slices.ContainsFunc(ids, IsMark) {
+	if t == nil || !slices.ContainsFunc(ids, isMark) {
 		return name
 	}
 	head := ""

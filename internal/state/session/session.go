@@ -20,13 +20,15 @@ type Limits struct {
 	Overflow Overflow
 	// DropOldest drops the oldest queued message instead of the new one.
 	DropOldest bool
+	// IsLocal says that the client is the application, which keeps no packet identifiers.
+	IsLocal bool
 	// KeepsExpired lets expired messages stay in the queue until their turn.
 	KeepsExpired bool
 	// Wait makes Offer accept more messages than the limits allow, at most twice as many, as long
 	// as the client acknowledges some.
 	Wait bool
 	// BurstBytes, unless it is 0, lets that queue grow by so many bytes with any number of
-	// messages, also if the client is too slow for publishers to wait.
+	// messages, even if the client is too slow for publishers to wait.
 	BurstBytes int
 	// ReceiveMaximum is how many QoS 1 and 2 messages the client may have unacknowledged
 	// [MQTT-3.3.4-7].
@@ -43,7 +45,7 @@ type Limits struct {
 	PageLen int
 }
 
-// Overflow says which limits of a queue give way to the room in its store. The zero value is none.
+// Overflow says which limits of a queue give way to the space in its store. The zero value is none.
 type Overflow struct {
 	Messages, Bytes bool
 	Store           RoomTeller
@@ -82,6 +84,9 @@ type Conn struct {
 	Topics *Topics
 	// Taker receives the messages instead of the outbox, unless it is nil.
 	Taker Taker
+	// BridgeSince is when the connection started if the client is a bridge, and otherwise 0; see
+	// StateArrival.
+	BridgeSince int64
 
 	ReceiveMaximum uint16 // the client's Receive Maximum
 	// MinimumWindow, if it is not 0, limits the messages in flight to the client's rate of
@@ -97,10 +102,10 @@ type Conn struct {
 	UseLocks bool
 }
 
-// Taker receives messages without encoding, when the client is the program itself. Its methods
+// Taker receives messages without encoding, when the client is the application itself. Its methods
 // are called with the session's lock held, and must not block.
 type Taker interface {
-	// Room reports whether there is room for a message.
+	// Room reports whether there is space for a message.
 	Room(e *Entry) bool
 	// Take receives a message after Room has returned true. It may keep the fields of e, but not
 	// e. again reports that the message may have been sent before.
@@ -132,8 +137,7 @@ type Session struct {
 	reserved *reservations // nil if there are none
 	present  present       // nil until Has is called
 
-	in       map[uint16]received
-	open     int32 // number of reserved identifiers in in
+	in       *inbound // nil until the first QoS 2 message
 	inWindow int32
 
 	*activity // &inactive while there is neither a connection nor a message
@@ -153,7 +157,7 @@ type Session struct {
 	isLossTold     bool // see TellLoss
 }
 
-// activity is the part of a Session that an absent client with an empty queue does not need.
+// activity is the part of a Session that an offline client with an empty queue does not need.
 type activity struct {
 	conn    Conn
 	aliases topicAliases
@@ -161,7 +165,7 @@ type activity struct {
 	listed  int     // the part of Session.bytes that is Listed
 }
 
-// pacing is what a client needs only if it gets messages of QoS 1 or 2.
+// pacing is what a client needs only if it gets QoS 1 or 2 messages.
 type pacing struct {
 	progress  pace.Progress // how fast the queue is emptied
 	rate      pace.Rate     // how fast the client acknowledges messages on this connection
@@ -208,10 +212,13 @@ func New(limits *Limits, log Log, rings *Rings) *Session {
 	return &Session{limits: limits, log: log, out: ring{rings: rings}, activity: &inactive}
 }
 
+// Log returns the argument of New.
+func (s *Session) Log() Log { return s.log }
+
 // SetLimits replaces the limits. Messages that exceed the new ones stay.
 func (s *Session) SetLimits(limits *Limits) { s.limits = limits }
 
-// Attach begins a connection. The caller must call SendQueued after it has put CONNACK into the
+// Attach starts a connection. The caller must call SendQueued after it has put CONNACK into the
 // outbox.
 func (s *Session) Attach(c Conn) {
 	s.activate().conn = c
@@ -304,13 +311,13 @@ func (s *Session) Unsent() uint64 {
 // the entry was being redelivered to its shared group when the session's node failed.
 func (s *Session) IsLate() bool { return s.next < s.sent }
 
-// TakerHasRoom reports whether the client's Taker has room for a message.
+// TakerHasRoom reports whether the client's Taker has space for a message.
 func (s *Session) TakerHasRoom(e *Entry) bool { return s.takerHasRoom(e) }
 
 // SendQueued sends as many messages as the client's Receive Maximum and the outbox allow. On a new
 // connection, it first sends the messages again that were in flight on the previous one
 // [MQTT-4.4.0-1]. The caller must call it when messages were pushed or acknowledged, or when the
-// outbox has room again.
+// outbox has space again.
 func (s *Session) SendQueued(out *outbox.Buffer, now int64) {
 	s.SendQueuedThrough(out, now, math.MaxUint64)
 }
@@ -437,7 +444,7 @@ func (s *Session) windowSize(now int64) int {
 	return min(int(s.conn.ReceiveMaximum), window)
 }
 
-// startBatches begins to watch how the client acknowledges, when messages wait for the first time.
+// startBatches starts to watch how the client acknowledges, when messages wait for the first time.
 func (s *Session) startBatches(now int64) {
 	if !s.blocked || s.conn.MinimumWindow == 0 {
 		return
@@ -478,7 +485,7 @@ func (s *Session) HasFromStream(seq uint64) bool {
 	return e.Seq == seq && e.State != Done && e.Source == FromStream
 }
 
-// HasRoom reports whether the window has room for another message.
+// HasRoom reports whether the window has space for another message.
 func (s *Session) HasRoom(now int64) bool { return !s.blocked && s.window < s.windowSize(now) }
 
 // Acknowledgements returns a number that changes whenever the client acknowledges a message, and
@@ -530,5 +537,5 @@ func (s *Session) Last() uint64 { return s.seq }
 // Skip makes the numbers of later entries greater than seq.
 func (s *Session) Skip(seq uint64) { s.seq = max(s.seq, seq) }
 
-// BeginAfter is Skip for a new session, whose packet identifiers still begin with 1.
+// BeginAfter is Skip for a new session, whose packet identifiers still start with 1.
 func (s *Session) BeginAfter(seq uint64) { s.Skip((seq + ids - 1) / ids * ids) }

@@ -323,7 +323,7 @@ func TestMessageOwnsItsMemory(t *testing.T) {
 			SubscriptionIdentifiers: []uint32{1},
 		},
 	}
-	m := NewMessage(p, "x", 5)
+	m := NewMessageOf(p, "x", "", 5)
 	for i := range packet {
 		packet[i] = 'x'
 	}

@@ -41,10 +41,10 @@ func (w *Writer) OnlyAtLimit() bool { return w.AtLimit() && !w.Refuses() }
 // because the store fails or is at its limit.
 func (w *Writer) RefusesMore() bool { return w.Refuses() || w.AtLimit() }
 
-// nearLimit is the room below which a store is asked once a second.
+// nearLimit is the space below which a store is asked once a second.
 const nearLimit = 1 << 30
 
-// littleRoom is the room below which a store counts as full.
+// littleRoom is the space below which a store counts as full.
 const littleRoom = 1 << 20
 
 // Room returns about how many more bytes of messages the store takes, 0 if it is full. near is
@@ -101,7 +101,7 @@ func (w *Writer) checkLimit(ctx context.Context) {
 		room := teller.Room(ctx)
 		if was := w.storeRoom.Swap(room); room < littleRoom && was >= littleRoom {
 			w.logFull("the disk is nearly full; messages that would add to the backlog are refused " +
-				"until queues are emptied, retained messages are deleted, or the disk has more room")
+				"until queues are emptied, retained messages are deleted, or the disk has more space")
 		}
 	}
 	w.limitCheckedAt = time.Now()

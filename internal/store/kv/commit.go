@@ -142,7 +142,7 @@ func indivisibleBytes(units []unit) (bytes int) {
 }
 
 // maxTimeoutFactor is how many times the time limit a commit may get at first. It doubles each time
-// that this is not enough, or one large unit would stop all later changes for ever.
+// that this is not enough, or one large unit would stop all later changes forever.
 const maxTimeoutFactor = 32
 
 // contextFor returns the context of a commit that has so many bytes that cannot be divided. The
@@ -197,7 +197,7 @@ func (w *Writer) committed(units []unit) (done []waiter, upTo uint64) {
 	return done, upTo
 }
 
-// notifyRoom wakes those who wait for room. The caller holds mu.
+// notifyRoom wakes those who wait for space. The caller holds mu.
 func (w *Writer) notifyRoom() { w.room.WakeAll() }
 
 // retryOrFail handles a commit that has failed, and reports whether to try again at once. That is
@@ -249,7 +249,7 @@ func (w *Writer) expire() {
 }
 
 // hangs is called when a commit has not returned in time, and again and again until it returns. The
-// waiters get an error, also those that have come since the last call.
+// waiters get an error, including those that have come since the last call.
 func (w *Writer) hangs(began time.Time) {
 	w.mu.Lock()
 	if w.committing == 0 || w.began != began {

@@ -171,7 +171,7 @@ func staleSpacesOf(names []string, units []unit, fences map[string]Fence) (stale
 
 // awaitStaleChecks makes wait also wait until it is known why the store has refused Spaces, now or
 // earlier. Until then, this node may still have sessions that it no longer owns, and whose last
-// messages the store does not have. It begins a further check if check is set.
+// messages the store does not have. It starts a further check if check is set.
 func (w *FencedWriter) awaitStaleChecks(stale []StaleSpace, check bool, wait *ack.Pending) {
 	w.mu.Lock()
 	mine := new(waiters)

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/base/advice"
+	"github.com/shoalmq/shoal/internal/base/errs"
 )
 
 // HealthState is the state of a store.
@@ -61,14 +61,14 @@ func (h *health) fails() bool { return HealthState(h.phase.Load()) != Healthy }
 // refuses reports whether messages that must be stored are refused.
 func (h *health) refuses() bool { return HealthState(h.phase.Load()) == RefusingWrites }
 
-// failed records a failed commit, which had begun at began. expired is called when the timeout is
-// over. The caller must call tell after it has released the lock; it logs the failure if it is
-// the first one, or has new advice.
+// failed records a failed commit, which had started at began. expired is called when the timeout is
+// over. The caller must call tell after it has released the lock; it logs the failure if it is the
+// first one, or has new advice.
 func (h *health) failed(began time.Time, err error, expired func()) (tell func()) {
 	h.tries++
 	h.err = err
 	earlier := h.advice
-	if e, ok := errors.AsType[*advice.Error](err); ok {
+	if e, ok := errors.AsType[*errs.AdviceError](err); ok {
 		h.advice = e.Text
 	} else if isNoSpace(err) {
 		h.advice = ""

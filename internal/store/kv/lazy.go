@@ -8,8 +8,8 @@ import (
 )
 
 // A commit writes whole pages and syncs them, however small its changes are. So changes that nobody
-// waits for, such as retained messages of QoS 0 and the acknowledgements of subscribers, collect
-// for a while. The next commit that somebody waits for includes them, so their order holds.
+// waits for, such as retained QoS 0 messages and the acknowledgements of subscribers, collect for a
+// while. The next commit that somebody waits for includes them, so their order holds.
 
 // DefaultWriteDelay is how long changes that nobody waits for collect by default.
 const DefaultWriteDelay = 5 * time.Second

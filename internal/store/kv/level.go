@@ -16,7 +16,7 @@ const (
 	LevelKey = "level"
 	// StopKey is the key of a record in SpaceBans that is no ban. Releases up to 0.9 do not read
 	// LevelKey. But their single broker reads all bans before it writes anything, and refuses to
-	// start if a record begins with an unknown version.
+	// start if a record starts with an unknown version.
 	StopKey = "\xfflevel"
 )
 

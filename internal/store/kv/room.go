@@ -6,7 +6,7 @@ import (
 )
 
 // roomKey is the key in SpaceCluster whose value is the space that the queues may still use, in
-// decimal digits. Package backlog keeps it there over a restart.
+// decimal digits. limits.Backlog keeps it there over a restart.
 const roomKey = "room"
 
 // RoomOp returns the Op that stores that space.

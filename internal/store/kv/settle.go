@@ -61,7 +61,7 @@ func (s *settling) takeAway(leaves func(space string) bool) (taken []settler) {
 	return taken
 }
 
-// settle counts the bytes of a commit, and ends the waits that began before a time or too many
+// settle counts the bytes of a commit, and ends the waits that started before a time or too many
 // bytes ago. They wait for one more commit, since their entries may just be written again.
 func (s *settling) settle(before time.Time, bytes int) {
 	s.mu.Lock()

@@ -54,7 +54,7 @@ func (w *SharedWriter) FoundSilent(shard string) {
 	}
 }
 
-// FoundIntact records that a check which began at some time has found no loss in a shard, or that
+// FoundIntact records that a check which started at some time has found no loss in a shard, or that
 // everything has been written again since.
 func (w *SharedWriter) FoundIntact(shard string, began time.Time) {
 	if l := w.existing(shard); l != nil {

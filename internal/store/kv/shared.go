@@ -197,7 +197,7 @@ func (w *SharedWriter) Throttle(ctx context.Context) {
 	}
 }
 
-// Reserve is Writer.Reserve. The room counts for the first lane, since the caller does not know
+// Reserve is Writer.Reserve. The space counts for the first lane, since the caller does not know
 // its shards yet.
 func (w *SharedWriter) Reserve(ctx context.Context, bytes int) error {
 	if w.sharded.Load() {

@@ -32,7 +32,7 @@ const SpaceCluster = "cluster"
 // GenerationKey is the key of the cluster's generation in SpaceCluster.
 var GenerationKey = []byte("generation")
 
-// SpaceBroadcasts has the list of a single broker, from level 9 on; see package broadcast.
+// SpaceBroadcasts has the list of a single broker, from level 9 on; see package fanout.
 const SpaceBroadcasts = "broadcasts"
 
 // SpaceBodies has the payloads for which several sessions of a single broker wait.

@@ -10,7 +10,7 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// A wait with Wait.Sync first waits for its commits, and then for a call of Syncer.Sync that begins
+// A wait with Wait.Sync first waits for its commits, and then for a call of Syncer.Sync that starts
 // after them. These calls run beside the commits, one at a time for each shard, so that messages
 // with a weaker durability do not wait for a disk.
 

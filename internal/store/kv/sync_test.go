@@ -8,7 +8,6 @@ import (
 	"sync"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -56,8 +55,7 @@ func TestShardWhoseSyncFails(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
 		wg.Go(func() { w.Run(ctx) })
-		time.Sleep(laneInterval) // the shard gets its lane
-		synctest.Wait()
+		synctest.Sleep(laneInterval) // the shard gets its lane
 		wg.Go(func() { _ = ack.Await(ctx, func(a *ack.Pending) { w.Await(a, Wait{Sync: true}) }) })
 		for _, c := range []struct {
 			result  error

@@ -69,7 +69,7 @@ type Writer struct {
 	waiters    []waiter
 	survivors  int    // so many of the first waiters are known to survive a failure
 	urgentUpTo uint64 // the upTo of the last waiter that may not linger
-	// linger is the shortest one of the waiters since the last commit began; see ack.LingerAfter.
+	// linger is the shortest one of the waiters since the last commit started; see ack.LingerAfter.
 	linger time.Duration
 	// completing is set from the commit of units until then or afterCommit has added what their
 	// waiters must also wait for.
@@ -105,7 +105,7 @@ type waiter struct {
 }
 
 const (
-	// MaxPendingBytes is the number of bytes above which a Writer has no room.
+	// MaxPendingBytes is the number of bytes above which a Writer has no space.
 	MaxPendingBytes = 64 << 20
 	// maxReservedBytes is how many bytes the program may reserve while messages that must be stored
 	// are refused.
@@ -241,7 +241,7 @@ func sizeOf(ops []Op) (size int) {
 // opCost is the memory that an Op needs in addition to its bytes.
 const opCost = 64
 
-// Full reports whether the store fails and there is no more room for changes.
+// Full reports whether the store fails and there is no more space for changes.
 func (w *Writer) Full() bool {
 	if !w.health.fails() {
 		return false
@@ -332,11 +332,11 @@ func (w *Writer) Advice() string {
 // CountRefused counts a message that was refused because the store fails, for the log.
 func (w *Writer) CountRefused() { w.health.refused.Add(1) }
 
-// Throttle returns when the Writer has room, or when ctx ends. While messages that must be stored
+// Throttle returns when the Writer has space, or when ctx ends. While messages that must be stored
 // are refused, it does not wait.
 func (w *Writer) Throttle(ctx context.Context) { _ = w.Reserve(ctx, 0) }
 
-// Reserve reserves room in the Writer until Release.
+// Reserve reserves space in the Writer until Release.
 func (w *Writer) Reserve(ctx context.Context, bytes int) error {
 	return w.until(ctx, func() bool {
 		ok := w.bytes+w.reserved < w.maxPending || (w.Refuses() && w.reserved < maxReservedBytes)
@@ -347,18 +347,18 @@ func (w *Writer) Reserve(ctx context.Context, bytes int) error {
 	})
 }
 
-// AwaitRoom returns when the Writer has room, even while the store fails.
+// AwaitRoom returns when the Writer has space, even while the store fails.
 func (w *Writer) AwaitRoom(ctx context.Context) error {
 	return w.until(ctx, func() bool { return w.bytes < w.maxPending })
 }
 
 // until returns when enough returns true. It calls enough, with mu held, whenever there may be more
-// room.
+// space.
 func (w *Writer) until(ctx context.Context, enough func() bool) error {
 	return w.room.Until(ctx, &w.mu, enough)
 }
 
-// Release returns the room that Reserve has reserved, because the change has been written or is
+// Release returns the space that Reserve has reserved, because the change has been written or is
 // not needed.
 func (w *Writer) Release(bytes int) {
 	w.mu.Lock()
@@ -401,7 +401,7 @@ func finishAll(waiters []waiter, code packets.ReasonCode) {
 // When a client publishes a QoS 2 message, the Writer gets the queue entries of the subscribers,
 // and then the packet identifier. If the broker crashed after it had stored only the entries, the
 // client would send the message again after the restart, and the subscribers would get it twice. So
-// the Writer of a broker without a cluster begins no commit in between, and puts all of them into
+// the Writer of a broker without a cluster starts no commit in between, and puts all of them into
 // one unit, however large it becomes. A FencedWriter has a unit for each change, so it joins the
 // units of such a group.
 
@@ -409,8 +409,8 @@ func finishAll(waiters []waiter, code packets.ReasonCode) {
 // Writer.mu.
 type atomicGroups struct {
 	open int
-	// cut is closed when the next commit has begun. Until then, no exchange begins. It is nil while
-	// no commit waits.
+	// cut is closed when the next commit has started. Until then, no exchange starts. It is nil
+	// while no commit waits.
 	cut  chan struct{}
 	none chan struct{} // closed when open is 0; nil while no commit waits
 }
@@ -470,7 +470,7 @@ func (w *Writer) awaitGroups() {
 	w.mu.Lock()
 }
 
-// resumeGroups lets exchanges begin again. The caller holds mu.
+// resumeGroups lets exchanges start again. The caller holds mu.
 func (w *Writer) resumeGroups() {
 	if w.groups.cut != nil {
 		close(w.groups.cut)

@@ -4,7 +4,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/base/uptime"
+	"github.com/shoalmq/shoal/internal/base/clock"
 )
 
 // The age of a cluster is how long it has run. No clock of a machine has a part in it, because that
@@ -13,7 +13,7 @@ import (
 
 // age counts the age of a node's cluster. Its methods may be called concurrently.
 type age struct {
-	uptime *uptime.Clock
+	uptime *clock.Uptime
 
 	mu    sync.Mutex
 	began time.Duration // by uptime; it is negative if the cluster is older than this process
@@ -25,7 +25,7 @@ func (a *age) get() time.Duration {
 	return a.uptime.Elapsed() - a.began
 }
 
-// reset begins to count for another cluster.
+// reset starts to count for another cluster.
 func (a *age) reset() {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -2,9 +2,9 @@
 //
 // # The rule
 //
-// A cluster that still has its majority ends only for a successor: a cluster that began with this
+// A cluster that still has its majority ends only for a successor: a cluster that started with this
 // cluster's last confirmed write. Any other cluster is a stranger. Of two strangers, the one that
-// has run for a shorter time gives way. The other one takes the store back: it begins a generation
+// has run for a shorter time gives way. The other one takes the store back: it starts a generation
 // above that of the stranger, which raises all its fences, and it writes its data again.
 //
 // Strangers exist because a store is not one server that never goes back. It may restart empty,
@@ -14,13 +14,13 @@
 // # The lease
 //
 // Each node has a Record in the store, which it writes every second. The nodes of the living
-// cluster count their renewals of the lease in it. Another cluster may begin when it has watched
+// cluster count their renewals of the lease in it. Another cluster may start when it has watched
 // all these counts stand still for Duration, or when the nodes have deleted their records. It gets
 // the next generation, which is the upper part of its fences.
 //
 // A store has no operation that compares and swaps. So a node always writes its own record first,
 // and then reads all records. Of two nodes that do so at the same time, at least one sees the
-// other. A node that wants to begin a cluster writes a claim, and withdraws it if it then sees
+// other. A node that wants to start a cluster writes a claim, and withdraws it if it then sees
 // another claim or a renewal. A node that renews the lease and then sees a claim has not renewed
 // it.
 //
@@ -47,8 +47,8 @@
 // knows of the loss, and it then objects to every Holder until it has written its data again.
 //
 // A successor is not taken for a stranger. Suppose that the store has lost nothing. A node confirms
-// a write only within Duration of the beginning of a confirmed renewal. The founder has watched
-// that renewal for Duration before it read the numbers. So it has read the number of each confirmed
+// a write only within Duration of the start of a confirmed renewal. The founder has watched that
+// renewal for Duration before it read the numbers. So it has read the number of each confirmed
 // write, and nobody objects for as long as the Holder lists these numbers. When the list is full, a
 // founder removes the earliest cluster that has not renewed the lease more often than a later one,
 // or else the earliest of all.
@@ -58,7 +58,7 @@
 // holder. It takes the store back if its own is greater, or if the holder has not renewed the lease
 // for Duration. It gives way only after it has seen the holder renew the lease.
 //
-// Two strangers do not take the store from each other for ever. The age in the records of a living
+// Two strangers do not take the store from each other forever. The age in the records of a living
 // holder is outdated by less than Duration. A holder that has taken the store back counts as older
 // by Duration. So once each of them has taken it back, only the one that is truly older does so
 // again.
@@ -75,7 +75,7 @@
 // # What the proof relies on
 //
 //   - The store applies a commit as a whole, and a read shows all that it has confirmed before.
-//   - All machines measure durations alike, and notice a suspend (package uptime).
+//   - All machines measure durations alike, and notice a suspend (clock.Uptime).
 //   - The random numbers that name runs and clusters do not repeat. For named nodes, that is the
 //     random part of Cluster.Founded.
 //   - A member that has confirmed a write keeps it in memory, and answers within two seconds when
@@ -85,8 +85,8 @@
 //
 //   - It orders two strangers if the holder is from before level 9, and so tells no age.
 //   - It tells an emptied store from that of another cluster, if the names of the clusters differ
-//     (see isOwnStore). If the founder's clock is behind, the working cluster waits for an operator.
-//     If it is ahead, a store that began within that time is taken for an emptied one.
+//     (see isOwnStore). If the founder's clock is behind, the working cluster waits for an
+//     operator. If it is ahead, a store that started within that time is taken for an emptied one.
 //   - It is the lower part of the Fence for the Holder, and the Fence for deleting the Spaces of a
 //     replica. A node whose clock is behind may have to leave these writes to another node.
 //

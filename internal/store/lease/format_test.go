@@ -42,7 +42,7 @@ func TestFormat(t *testing.T) {
 		require.Error(t, err)
 	}
 
-	// The records of levels 7 and 8 are the beginning of the present one.
+	// The records of levels 7 and 8 are the start of the present one.
 	early := Record{
 		Name: r.Name, Cluster: Cluster{Generation: 2, ID: 3}, Address: r.Address, Spaces: r.Spaces,
 		writes: 5, renewals: 4, isEarly: true,

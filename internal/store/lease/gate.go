@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/base/clock"
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/base/uptime"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/store/kv"
 )
@@ -38,7 +38,7 @@ type Gate struct {
 
 	mu      sync.Mutex
 	changed syncx.Broadcast
-	end     uptime.Deadline // of the lease
+	end     clock.Deadline // of the lease
 	// attempts counts the renewals that this node has tried. failure is why the last one has not
 	// opened the Gate; it is nil if the node is only waiting.
 	attempts   uint64
@@ -53,7 +53,7 @@ type Gate struct {
 }
 
 // Open lets commits pass until end.
-func (g *Gate) Open(end uptime.Deadline) {
+func (g *Gate) Open(end clock.Deadline) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.end = end
@@ -61,7 +61,7 @@ func (g *Gate) Open(end uptime.Deadline) {
 }
 
 // Close ends the time of Open.
-func (g *Gate) Close() { g.Open(uptime.Deadline{}) }
+func (g *Gate) Close() { g.Open(clock.Deadline{}) }
 
 // Attempted follows each attempt to renew the lease. If the Gate is closed and err is not nil, the
 // commits that wait fail with err.
@@ -89,7 +89,7 @@ func (g *Gate) Discard() (end func()) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.discarding++
-	g.end = uptime.Deadline{}
+	g.end = clock.Deadline{}
 	g.changed.WakeAll()
 	return func() {
 		g.mu.Lock()
@@ -127,7 +127,7 @@ func (g *Gate) Commit(ctx context.Context, ops []kv.Op, fences map[string]kv.Fen
 	if err != nil {
 		return nil, err
 	}
-	// If the lease has ended meanwhile, a successor may have begun without this commit.
+	// If the lease has ended meanwhile, a successor may have started without this commit.
 	discard, err = g.await(ctx)
 	switch {
 	case err != nil:

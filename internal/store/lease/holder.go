@@ -11,19 +11,19 @@ import (
 	"github.com/shoalmq/shoal/internal/state/record"
 )
 
-// Holder is the last cluster that has begun in a store, or has taken it back. The zero value stands
-// for an empty store.
+// Holder is the last cluster that has started in a store, or has taken it back. The zero value
+// stands for an empty store.
 type Holder struct {
 	Cluster Cluster
-	// First is the generation with which the cluster began.
+	// First is the generation with which the cluster started.
 	First uint64
 	// Secrets has the fingerprints of the cluster's secrets. It is empty if they are not known.
 	Secrets []string
 
-	// origin is Cluster.Founded of the first cluster of its line: the one that began with an empty
-	// store, and whose data it has inherited.
+	// origin is Cluster.Founded of the first cluster of its line: the one that started with an
+	// empty store, and whose data it has inherited.
 	origin uint64
-	// inherited has the last writes of earlier clusters with which this one began, by the run of
+	// inherited has the last writes of earlier clusters with which this one started, by the run of
 	// their node. It lists up to keptClusters clusters.
 	inherited map[string]inheritance
 	// isEarly is set if the store has no record of the Holder, since that is from before level 8.
@@ -47,10 +47,11 @@ type inheritance struct {
 // keptClusters is the number of earlier clusters whose nodes a Holder lists.
 const keptClusters = 16
 
-// hasTakenBack reports whether the cluster has raised its generation since it began.
+// hasTakenBack reports whether the cluster has raised its generation since it started.
 func (h *Holder) hasTakenBack() bool { return h.Cluster.Generation > h.First }
 
-// beganWith reports whether h surely began with the writes of a node of another cluster.
+// beganWith reports whether h surely started with the writes of a node of another
+// cluster.
 func (h *Holder) beganWith(c Cluster, run string, confirmed numbers) bool {
 	if h.isEarly {
 		return h.Cluster.Generation > c.Generation
@@ -65,7 +66,7 @@ func (h *Holder) nextFounded(now uint64) uint64 {
 	return max(now, h.Cluster.Founded) + 1 + rand.Uint64N(uint64(time.Millisecond))
 }
 
-// succeededBy returns the Holder for a cluster that begins in the store of h. nodes are the records
+// succeededBy returns the Holder for a cluster that starts in the store of h. nodes are the records
 // in that store.
 func (h *Holder) succeededBy(c Cluster, nodes map[string]watched) Holder {
 	next := Holder{

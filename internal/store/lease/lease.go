@@ -10,14 +10,13 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/base/isolation"
-	"github.com/shoalmq/shoal/internal/base/uptime"
+	"github.com/shoalmq/shoal/internal/base/clock"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/store/kv"
 )
 
 const (
-	// Duration is how long the lease lasts from the beginning of a renewal.
+	// Duration is how long the lease lasts from the start of a renewal.
 	Duration = 10 * time.Second
 	// Interval is the time between two renewals.
 	Interval = time.Second
@@ -43,7 +42,7 @@ type Config struct {
 	// itself, so it first makes sure that the store shows what other replicas do.
 	Disposable bool
 	// Simulation has the clocks of a simulated node. It is nil outside of tests.
-	Simulation uptime.Simulation
+	Simulation clock.Simulation
 }
 
 // Lease is one node's part in the lease of a store. One goroutine at a time may use it, unless
@@ -71,7 +70,7 @@ type Lease struct {
 // New returns the Lease of a node, which opens and closes gate.
 func New(cfg Config, gate *Gate) *Lease {
 	l := &Lease{cfg: cfg, gate: gate, run: strconv.FormatUint(rand.Uint64(), 36)}
-	l.age.uptime = uptime.New(cfg.Simulation)
+	l.age.uptime = clock.NewUptime(cfg.Simulation)
 	gate.store = cfg.Store
 	gate.run = l.run
 	return l
@@ -133,7 +132,7 @@ func (l *Lease) write(ctx context.Context, own Record, renew bool) error {
 	l.own = own
 	err := l.cfg.Store.Commit(ctx, []kv.Op{put(nodePrefix+l.run, own.encode())})
 	if err != nil {
-		if !errors.Is(err, isolation.Err) {
+		if !errors.Is(err, kv.ErrIsolated) {
 			l.forget()
 		}
 		return err
@@ -145,7 +144,7 @@ func put(key string, value []byte) kv.Op {
 	return kv.Op{Space: kv.SpaceCluster, Key: []byte(key), Value: value}
 }
 
-// forget follows an error. The others may not reach the store either, so their time begins again.
+// forget follows an error. The others may not reach the store either, so their time starts again.
 func (l *Lease) forget() {
 	clear(l.view.nodes)
 	l.readAt = time.Time{}
@@ -245,14 +244,14 @@ func (l *Lease) Confirm() {
 	l.gate.confirmRenewal(l.own.Cluster, l.own.renewals)
 }
 
-// Acquire begins the next generation for a new cluster with an ID. It must follow an Update that
-// has succeeded. It returns ErrHeld, ErrWatching or isolation.Err if no cluster may begin now.
+// Acquire starts the next generation for a new cluster with an ID. It must follow an Update that
+// has succeeded. It returns ErrHeld, ErrWatching or kv.ErrIsolated if no cluster may start now.
 // before is the cluster that the store has belonged to.
 func (l *Lease) Acquire(ctx context.Context, id uint64) (next Cluster, before Holder, err error) {
 	if err := l.checkFree(); err != nil {
 		return Cluster{}, Holder{}, err
 	}
-	// A node that has stood still since its claim may yet begin that generation.
+	// A node that has stood still since its claim may yet start that generation.
 	last := max(l.greatest, l.view.lastGeneration())
 	if last >= fsm.MaxGeneration {
 		return Cluster{}, Holder{}, fmt.Errorf("shoal: the store has had %d clusters: it is damaged",
@@ -274,12 +273,12 @@ func (l *Lease) claim(ctx context.Context, next Cluster) error {
 	claiming := ctx
 	if l.cfg.Disposable && l.view.hasLapsed(l.run) {
 		// The majority may have gone on with another primary.
-		claiming = isolation.Refuse(ctx)
+		claiming = kv.RefuseIsolated(ctx)
 	}
 	before := l.own
 	generation := l.view.generation
 	err := l.write(claiming, Record{Name: before.Name, Cluster: next, claims: true}, true)
-	if errors.Is(err, isolation.Err) {
+	if errors.Is(err, kv.ErrIsolated) {
 		l.own = before
 	}
 	if err != nil {
@@ -423,7 +422,7 @@ func (l *Lease) Release(ctx context.Context) error {
 }
 
 // delete deletes the records of a node, and the Spaces that they name. The Fences of those are the
-// times at which their node began to write them.
+// times at which their node started to write them.
 func (l *Lease) delete(ctx context.Context, run string, spaces []string) error {
 	ops := []kv.Op{put(nodePrefix+run, nil), put(commitsPrefix+run, nil)}
 	fences := make(map[string]kv.Fence)

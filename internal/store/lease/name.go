@@ -44,7 +44,7 @@ func (l *Lease) checkName() error {
 
 // isOwnStore reports whether a working cluster still has the store that it had, whatever name that
 // has now. The store may have gone back to a copy from before the cluster was renamed. Or it was
-// emptied, and another cluster has begun in it since. In all other cases, this node may have been
+// emptied, and another cluster has started in it since. In all other cases, this node may have been
 // led to the store of another cluster, which it must not take.
 func (l *Lease) isOwnStore() bool {
 	h := &l.view.holder

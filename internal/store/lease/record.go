@@ -14,7 +14,7 @@ type Cluster struct {
 	// ID is a random number for a cluster of disposable replicas, and 0 for other clusters.
 	ID uint64
 	// Founded is about the time of founding by the founder's clock, in Unix nanoseconds. It is 0 if
-	// that is not known, which it may not be for a cluster that began before format level 8.
+	// that is not known, which it may not be for a cluster that started before format level 8.
 	Founded uint64
 }
 
@@ -29,8 +29,8 @@ func (c Cluster) Is(other Cluster) bool {
 	return c.Generation == other.Generation
 }
 
-// isOlderThan reports whether c was founded before other. Unless one has begun with the data of the
-// other, that is only as right as the clocks of their founders.
+// isOlderThan reports whether c was founded before other. Unless one has started with the data of
+// the other, that is only as right as the clocks of their founders.
 func (c Cluster) isOlderThan(other Cluster) bool { return c.Founded < other.Founded }
 
 // Record is what a node tells the others through the store.

@@ -68,7 +68,7 @@ func (v *view) verdict(own Cluster, age time.Duration, objects bool) Verdict {
 		return Succeed
 	}
 	// The age of the holder is from its last renewal. So two clusters of nearly the same age would
-	// each find themselves the older one, and take the store from each other for ever.
+	// each find themselves the older one, and take the store from each other forever.
 	if v.holder.hasTakenBack() {
 		age -= Duration
 	}

@@ -10,16 +10,16 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/base/clock"
 	"github.com/shoalmq/shoal/internal/base/setting"
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/base/uptime"
 	"github.com/shoalmq/shoal/internal/store/kv"
 )
 
 // singleName is the name in the Record of a broker without a cluster.
 const singleName = "(single broker)"
 
-// ErrTaken means that a single broker has lost its store for good.
+// ErrTaken means that a single broker has lost its store permanently.
 var ErrTaken = errors.New("shoal: this broker has stopped, because another broker or cluster has " +
 	"taken the store; run only one of them, or give each its own prefix")
 
@@ -35,12 +35,12 @@ type Single struct {
 	lost   chan struct{}      // see Lost
 	ended  chan struct{}      // closed when Run has returned
 	// doubtedAt is when the store has last been found to be in need of the data, and wholeAt when
-	// the last complete rewrite began.
+	// the last complete rewrite started.
 	doubtedAt, wholeAt atomic.Pointer[time.Time]
 
 	// Only Acquire, Run and Release use the rest, one after another.
 	lease   *Lease
-	uptime  *uptime.Clock
+	uptime  *clock.Uptime
 	cluster Cluster
 	runs    []string
 }
@@ -48,7 +48,7 @@ type Single struct {
 // NewSingle returns the lease for a store. It does no I/O.
 func NewSingle(store kv.FencedStorage, log *slog.Logger) *Single {
 	s := &Single{
-		store: store, log: log, uptime: uptime.New(nil), ended: make(chan struct{}),
+		store: store, log: log, uptime: clock.NewUptime(nil), ended: make(chan struct{}),
 		wake: make(chan struct{}, 1), checks: make(chan chan struct{}),
 		lost: make(chan struct{}, 1),
 	}
@@ -234,12 +234,12 @@ func (s *Single) Commit(ctx context.Context, ops []kv.Op) error {
 		s.gate.Renew() // the server may have restarted
 		return err
 	}
-	// If the lease has ended meanwhile, a successor may have begun without this commit.
+	// If the lease has ended meanwhile, a successor may have started without this commit.
 	_, err := s.gate.await(ctx)
 	return err
 }
 
-// Release lets the next broker begin at once. If that fails, the lease ends by itself.
+// Release lets the next broker start at once. If that fails, the lease ends by itself.
 func (s *Single) Release(ctx context.Context) {
 	s.gate.Close()
 	if err := s.lease.Release(ctx); err != nil {

@@ -1,5 +1,5 @@
-// Package sessionkv has the records of a session in a Storage. It writes nothing itself: the store
-// of a single broker, and that of a cluster, each commit the Ops that it returns.
+// Package sessionkv has the records of a session in a Storage. The store of a single broker, and
+// that of a cluster, each commit the Ops that it returns. The files spool_*.go page long queues.
 //
 //	Space "sessions"          key ClientID           → the fsm.Meta of a single broker's session
 //	Space "session/ClientID"  key "m"                → the fsm.Meta in a shared store, and the epoch
@@ -7,12 +7,12 @@
 //	                          key "p" + number       → its packet identifier and state, once it was sent
 //	                          key "r" + identifier   → a QoS 2 message received and not released
 //	                          key "s" + filter       → a Subscription
-//	                          key "d"                → see spool.InDoubtKey
-//	                          key "n"                → see spool.SummaryKey
+//	                          key "d"                → see InDoubtKey
+//	                          key "n"                → see SummaryKey
 //	                          key "k"                → the fsm.Backlog in a shared store
 //	                          key "l"                → the position in the list of broadcasts
 //	Space "wills"             key number             → ClientID, when it is due, and the Will
-//	Space "bodies"            see package spool
+//	Space "bodies"            the bodies that several entries share; see spool_queue.go
 //
 // The replicated log and the answers in a takeover have the same encodings of a Subscription and a
 // Will. A change of any record needs a new format level. The samples are those of package engine.
@@ -28,8 +28,8 @@
 //	a restart       engine/store_restore.go
 //	a shared store  loader.go, which fills an fsm.Session
 //	the log         in package fsm: session.go, changes.go, records.go, snapshot.go, checksums.go
-//	a failover      restoreExpiry in engine/session_failover.go, which adopted sessions use too
-//	a takeover      EncodeOffer and BeginFetch in engine/session_takeover.go, which use no fsm.Meta
+//	a failover      restoreExpiry in engine/place_failover.go, which adopted sessions use too
+//	a takeover      EncodeOffer and BeginFetch in engine/place_takeover.go, which use no fsm.Meta
 //	sleep           Session.code in engine/session_record.go
-//	a backup        sessioncopy.Copy, engine/backup.go and backup/format.go
+//	a backup        fsm.SessionCopy, engine/backup.go and backup/format.go
 package sessionkv

@@ -11,7 +11,6 @@ import (
 	"github.com/shoalmq/shoal/internal/state/record"
 	"github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
-	"github.com/shoalmq/shoal/internal/store/spool"
 )
 
 // Loader reads the records of one session in a shared store.
@@ -19,7 +18,7 @@ type Loader struct {
 	Session fsm.Session
 	Found   bool // the Space has the record "m"
 
-	records spool.QueueReader
+	records QueueReader
 	// These describe the entries that stay in the store.
 	backlog    fsm.Backlog
 	paged      *session.Paged
@@ -29,7 +28,7 @@ type Loader struct {
 // NewLoader returns a Loader that has read nothing.
 func NewLoader() *Loader {
 	l := new(Loader)
-	l.records = spool.QueueReader{
+	l.records = QueueReader{
 		Entry:    l.addEntry,
 		Received: func(packetID uint16) { l.Session.SetReceived(packetID, true) },
 		Other:    l.readOther,
@@ -53,11 +52,11 @@ func Load(ctx context.Context, store kv.Storage, in *fsm.FailoverSession,
 			if in.MayGetCopies(p) {
 				old = min(old, l.backlog.ReroutableAfter(reroutableAt))
 			}
-			from = spool.Skip(key, p.From, old)
+			from = Skip(key, p.From, old)
 			if from != nil {
 				return errSkip
 			}
-			if spool.Skip(key, p.From, p.Through) != nil {
+			if Skip(key, p.From, p.Through) != nil {
 				each(key, l.addReroutable(value))
 				return nil
 			}
@@ -98,7 +97,7 @@ func (l *Loader) readOther(key, value []byte, r *codec.Reader) error {
 		}
 	case bytes.Equal(key, backlogKey):
 		l.readBacklog(r)
-	case bytes.Equal(key, spool.SummaryKey), bytes.Equal(key, PositionKey):
+	case bytes.Equal(key, SummaryKey), bytes.Equal(key, PositionKey):
 		// These are from a single broker, whose sessions are read whole.
 	case key[0] == SubscriptionPrefix:
 		l.Session.SetSubscription(string(key[1:]), value[1:]) // without the version
@@ -161,7 +160,7 @@ type reroutableKind struct {
 }
 
 func (l *Loader) addReroutable(value []byte) error {
-	e, _, err := spool.ReadEntry(value)
+	e, _, err := ReadEntry(value)
 	if err != nil {
 		return err
 	}

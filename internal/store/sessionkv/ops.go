@@ -9,7 +9,6 @@ import (
 	"github.com/shoalmq/shoal/internal/state/record"
 	"github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
-	"github.com/shoalmq/shoal/internal/store/spool"
 )
 
 // Space returns the name of the Space that has the records of a session.
@@ -20,7 +19,7 @@ var (
 	metaKey    = []byte{'m'}
 	backlogKey = []byte{'k'}
 	// PositionKey is missing in a session from before format level 9, which has the position
-	// broadcast.First.
+	// fanout.First.
 	PositionKey = []byte{'l'}
 )
 
@@ -63,23 +62,27 @@ func ReadMeta(r *codec.Reader) (m fsm.Meta, hasTimes bool) {
 // EntryOp returns the Op that stores an entry of a client's queue, with its body.
 func EntryOp(clientID string, e *session.Entry) kv.Op {
 	return kv.Op{
-		Space: Space(clientID), Key: spool.EntryKey(e.Seq),
+		Space: Space(clientID), Key: entryKey(e.Seq),
 		Value: record.AppendEntry(record.NewFor(e.Msg), e),
 	}
 }
 
 // StateOp returns the Op that stores the packet identifier and the state of an entry.
-func StateOp(clientID string, e *session.Entry) kv.Op { return spool.StateOp(Space(clientID), e) }
+func StateOp(clientID string, e *session.Entry) kv.Op { return StateOpIn(Space(clientID), e) }
 
 // EndOps returns the Ops that delete an entry.
 func EndOps(clientID string, e *session.Entry) []kv.Op {
-	return spool.AppendEndOps(make([]kv.Op, 0, 2), Space(clientID), e)
+	return AppendEndOps(make([]kv.Op, 0, 2), Space(clientID), e)
 }
 
 // ReceivedOp returns the Op that stores the packet identifier of a QoS 2 message from the client,
 // or deletes it unless taken is set.
 func ReceivedOp(clientID string, packetID uint16, taken bool) kv.Op {
-	return spool.ReceivedOp(Space(clientID), packetID, taken)
+	op := kv.Op{Space: Space(clientID), Key: receivedKey(packetID)}
+	if taken {
+		op.Value = []byte{}
+	}
+	return op
 }
 
 // SubscriptionOp returns the Op that stores the record of a subscription, or deletes it if value is
@@ -89,7 +92,7 @@ func SubscriptionOp(clientID, filter string, value []byte) kv.Op {
 	return kv.Op{Space: Space(clientID), Key: key, Value: value}
 }
 
-// PositionOp returns the Op that stores a position in the list of broadcasts.
+// PositionOp returns the Op that stores a position in the fan-out log.
 func PositionOp(space string, position uint64) kv.Op {
 	value := codec.AppendUint(record.Append(make([]byte, 0, 8)), position)
 	return kv.Op{Space: space, Key: PositionKey, Value: value}

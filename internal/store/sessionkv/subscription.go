@@ -2,8 +2,8 @@ package sessionkv
 
 import (
 	"github.com/shoalmq/shoal/internal/base/codec"
-	"github.com/shoalmq/shoal/internal/state/cursor"
 	"github.com/shoalmq/shoal/internal/state/dedup"
+	"github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -12,7 +12,7 @@ type Subscription struct {
 	packets.Subscription
 	IDs             []uint32
 	Watermarks      *dedup.Watermarks // or nil
-	Cursor          *cursor.Cursor    // or nil
+	Cursor          *session.Cursor   // or nil
 	RetainedPending bool
 }
 
@@ -76,7 +76,7 @@ func ReadSubscription(r *codec.Reader) (s Subscription) {
 	}
 	if flags&subHasCursor == subHasCursor {
 		s.RetainHandling = r.Byte()
-		s.Cursor = cursor.Read(r)
+		s.Cursor = session.ReadCursor(r)
 	}
 	return s
 }

@@ -16,6 +16,8 @@ type Will struct {
 	packets.Will
 	Delay     time.Duration // in whole seconds
 	Principal string        // the stored name of the client's principal, or ""
+	// IsUser says that the principal was authenticated. Releases before 0.11 ignore it.
+	IsUser bool
 }
 
 // Encode returns the record of the will, as a claim has it.
@@ -28,7 +30,11 @@ func (w *Will) Encode() []byte {
 	b = codec.AppendBytes(codec.AppendString(append(b, flags), w.TopicName), w.Payload)
 	interval, expires := w.Properties.MessageExpiryInterval.Get()
 	b = codec.AppendUint(codec.AppendBool(b, expires), uint64(interval))
-	return codec.AppendString(record.AppendProperties(b, &w.Properties), w.Principal)
+	b = codec.AppendString(record.AppendProperties(b, &w.Properties), w.Principal)
+	if w.IsUser {
+		b = codec.AppendBool(b, true)
+	}
+	return b
 }
 
 // DecodeWill reads the result of Encode.
@@ -50,6 +56,7 @@ func DecodeWill(encoded []byte) (w Will, err error) {
 	if r.More() { // earlier versions did not write it
 		w.Principal = r.String()
 	}
+	w.IsUser = r.More() && r.Bool()
 	return w, r.Err()
 }
 

@@ -2,7 +2,7 @@
 //
 // The heap, the allocations and the goroutines belong to the whole process. Tests that run at the
 // same time add to them, and so does whatever earlier tests have left behind. So a test that judges
-// by them begins with
+// by them starts with
 //
 //	if alone.Rerun(t) {
 //		return

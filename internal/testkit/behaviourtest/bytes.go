@@ -124,7 +124,7 @@ func exact(c *context, v packets.Version) {
 }
 
 // identifier expects a PUBLISH that is equal to whole except for its Packet Identifier, and returns
-// the identifier. short is its beginning up to the identifier, with another length.
+// the identifier. short is its start up to the identifier, with another length.
 func identifier(c *context, cl *mqtttest.Client, short, whole []byte) u16 {
 	c.Helper()
 	begin := append([]byte(nil), whole[:len(short)]...)

@@ -46,7 +46,7 @@ func (h *hostile) finish() {
 }
 
 // refused sends a packet for which the broker must close the connection with the reason code code,
-// and with a Reason String that begins with says.
+// and with a Reason String that starts with says.
 func (h *hostile) refused(v packets.Version, what string, raw []byte, code packets.ReasonCode,
 	says string,
 ) {

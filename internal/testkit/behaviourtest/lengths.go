@@ -30,7 +30,7 @@ func cutShort(c *context) {
 		for _, v := range versions {
 			body := rawBody(v, p.body...)
 			for n := range len(body) {
-				if contains(p.whole[v], n) {
+				if slices.Contains(p.whole[v], n) {
 					continue
 				}
 				what := fmt.Sprintf("%d of %d bytes", n, len(body))
@@ -59,7 +59,7 @@ func cutShort(c *context) {
 	} {
 		body := rawBody(packets.V5, p.body...)
 		for n := range len(body) {
-			if contains(p.whole, n) {
+			if slices.Contains(p.whole, n) {
 				continue
 			}
 			raw := append([]byte{p.first, byte(n)}, body[:n]...)
@@ -68,10 +68,6 @@ func cutShort(c *context) {
 		}
 	}
 	h.finish()
-}
-
-func contains(list []int, n int) bool {
-	return slices.Contains(list, n)
 }
 
 func bytesBehind(c *context) {

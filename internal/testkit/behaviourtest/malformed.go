@@ -1,6 +1,8 @@
 package behaviourtest
 
 import (
+	"slices"
+
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
@@ -299,7 +301,7 @@ func foreignReasonCodes(c *context) {
 			if first == 0xE0 {
 				raw = rawPacket(packets.V5, first, code)
 			}
-			if !contains(known, code) {
+			if !slices.Contains(known, code) {
 				h.refused(packets.V5, "reason code", raw, packets.ProtocolError,
 					packets.Type(first>>4).String()+": Reason Code: ")
 			} else if first != 0xE0 {

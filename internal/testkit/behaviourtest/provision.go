@@ -18,7 +18,7 @@ func provisionCases() []Case {
 	}
 }
 
-// users is named with a UserChecker, whose answer depends on how the name begins.
+// users is named with a UserChecker, whose answer depends on how the name starts.
 type users struct{ named }
 
 func (users) UserExists(_ stdcontext.Context, name string) (bool, error) {

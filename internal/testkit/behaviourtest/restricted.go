@@ -55,7 +55,8 @@ func restrictedDelivery(c *context) {
 	}
 }
 
-// restrictedQueue checks that denied messages take no room in a queue, also after a move.
+// restrictedQueue checks that denied messages take no space in a queue, even after a
+// move.
 func restrictedQueue(c *context) {
 	pub := c.v5(2, "pub")
 	guest, _ := c.with(0, as("guest", persistent("g", true)))

@@ -66,7 +66,7 @@ func sharedOne(c *context) {
 			c.code(packets.Success, pub.Publish(qos, "t/x", payload))
 		}
 		var got []string
-		// A message of QoS 2 is sent when it is stored, which a PINGRESP does not wait for.
+		// A QoS 2 message is sent when it is stored, which a PINGRESP does not wait for.
 		for round := 0; len(got) < 60 && round < 1000; round++ {
 			for _, sub := range subs {
 				got = append(got, drain(sub)...)
@@ -144,7 +144,7 @@ func sharedLeaves(c *context) {
 			}
 			begun := 0
 			if qos == 2 {
-				// The delivery of these messages has begun. Another member must not get them.
+				// The delivery of these messages has started. Another member must not get them.
 				for _, payload := range numbers(3) {
 					lazy.ExpectPublish("t", payload)
 				}

@@ -40,7 +40,7 @@ func (f *File) Kinds(name, member string, sampled []byte) {
 }
 
 // block finds a const block in the source, because a program cannot list its constants. member may
-// begin with the directory of another package.
+// start with the directory of another package.
 func block(t testing.TB, member string) []*types.Const {
 	t.Helper()
 	dir, member := filepath.Split(member)

@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Level is the level whose files the tests use. A test in cluster/internal/level requires that it
+// Level is the level whose files the tests use. A test in cluster/internal/format requires that it
 // is the newest level of the program.
 const Level = 11
 
@@ -103,7 +103,7 @@ func (f *File) add(name, sample string) {
 	require.NoError(f.t, errors.Join(err, out.Close()))
 }
 
-// Key turns the key of a store into the name of a sample. Of a long key it gives the beginning, the
+// Key turns the key of a store into the name of a sample. Of a long key it gives the start, the
 // length and a checksum.
 func Key(key []byte) string {
 	if len(key) <= 32 {

@@ -30,7 +30,7 @@ var endByThemselves = []string{
 	"github.com/redis/rueidis.(*clusterClient)._refresh.func2",
 	"github.com/redis/rueidis.(*clusterClient).redirectOrNew.func1",
 	"github.com/redis/rueidis.(*call).DelayDo.func1",
-	// After it has refused a request, an HTTP server sleeps for half a second, also after Close.
+	// After it has refused a request, an HTTP server sleeps for half a second, even after Close.
 	"net/http.(*conn).closeWriteAndWait",
 }
 

@@ -8,7 +8,7 @@ import (
 )
 
 // The methods of this file are for a client whose node may fail. Its PUBCOMP can be lost with the
-// connection, so they answer a PUBREL that comes again, also if Manual is set.
+// connection, so they answer a PUBREL that comes again, even if Manual is set.
 
 // readPastPubRel is Read, except that it answers each PUBREL and reads on.
 func (c *Client) readPastPubRel(limit time.Duration) (packets.Packet, error) {

@@ -13,7 +13,7 @@ import (
 	"github.com/coder/websocket"
 
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/transport/pipe"
+	"github.com/shoalmq/shoal/internal/transport/wire"
 )
 
 // The client's side of WebSocket uses another library than the broker, so each checks the other.
@@ -31,7 +31,7 @@ func DialWebSocket(ctx context.Context, url string,
 	ws.SetReadLimit(-1) // the stream may be in frames of any size
 	c := &wsConn{Locker: syncx.NewMutex(), ws: ws, under: under}
 	var feed net.Conn
-	c.Conn, feed = pipe.New("websocket")
+	c.Conn, feed = wire.Pipe("websocket")
 	go c.receive(feed)
 	return c, nil
 }

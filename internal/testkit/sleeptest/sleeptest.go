@@ -1,4 +1,4 @@
-// Package sleeptest lets tests choose when the sessions of absent clients fall asleep.
+// Package sleeptest lets tests choose when the sessions of offline clients hibernate.
 package sleeptest
 
 import (
@@ -7,7 +7,8 @@ import (
 )
 
 // Extremes is shoal.WithBacklogWindow, and combines the smallest windows with the extremes of
-// sleep, so that few runs cover both. With a window of 1, sessions sleep at once, and with 2 never.
+// hibernation, so that few runs cover both. With a window of 1, sessions hibernate at once, and
+// with 2 never.
 func Extremes(window int) shoal.Option {
 	return engine.NewOption(func(c *engine.Config) {
 		c.PageLen = window

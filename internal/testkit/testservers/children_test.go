@@ -12,7 +12,7 @@ import (
 )
 
 // TestEndedChildStandsStill checks that a zombie does not count as running. Otherwise SignalAll
-// would wait for ever if a child process ends while its parent is stopped.
+// would wait forever if a child process ends while its parent is stopped.
 func TestEndedChildStandsStill(t *testing.T) {
 	if _, err := os.Stat("/proc/self/stat"); err != nil {
 		t.Skip("this system has no /proc")

@@ -135,7 +135,7 @@ func Sentinel(t testing.TB, watched *Server, lines ...string) *Server {
 	return Host{}.Sentinel(t, watched, 1, lines...)
 }
 
-// Sentinel starts a Redis Sentinel on the host. quorum is how many sentinels begin a failover.
+// Sentinel starts a Redis Sentinel on the host. quorum is how many sentinels start a failover.
 func (h Host) Sentinel(t testing.TB, watched *Server, quorum int, lines ...string) *Server {
 	t.Helper()
 	s := newServer(t, "redis-server")

@@ -13,7 +13,7 @@ const variable = "SHOAL_TEST_STRETCH"
 
 var (
 	factor = mustParse(os.Getenv(variable))
-	// The clock of a bubble of testing/synctest begins in the year 2000, long before this.
+	// The clock of a bubble of testing/synctest starts in the year 2000, long before this.
 	aYearAgo = time.Now().AddDate(-1, 0, 0)
 )
 

@@ -19,7 +19,7 @@ import (
 
 func device(i int) string { return fmt.Sprint("device", i) }
 
-// createSessions creates absent sessions, on the nodes in turn.
+// createSessions creates offline sessions, on the nodes in turn.
 func (d *deployment) createSessions(n int) {
 	const together = 16
 	var clients sync.WaitGroup

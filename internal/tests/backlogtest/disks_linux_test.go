@@ -123,7 +123,7 @@ func TestStartWithTenTimesTheBacklog(t *testing.T) {
 	t.Run(single.name, func(t *testing.T) { deploy(t, single).startWithTenTimes(200, 200) })
 }
 
-// queues publishes to absent sessions with MQTT 5, and remembers which messages were accepted.
+// queues publishes to offline sessions with MQTT 5, and remembers which messages were accepted.
 type queues struct {
 	d        *deployment
 	pub      *mqtttest.Client

@@ -1,4 +1,4 @@
 // Package backlogtest has no code, only two measurements that run on Linux. `make backlog` has the
 // memory and the disk that the program needs for backlogs. `make fleet` has what a large fleet of
-// absent devices costs, and what other clients notice of it.
+// offline devices costs, and what other clients notice of it.
 package backlogtest

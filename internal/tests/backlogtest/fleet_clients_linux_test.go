@@ -168,7 +168,7 @@ func resume(t *testing.T, addr, id string, messages int) error {
 
 const numberLen = 6
 
-// numbered returns a payload that begins with a number.
+// numbered returns a payload that starts with a number.
 func numbered(n, size int) string {
 	return fmt.Sprintf("%0*d", numberLen, n) + strings.Repeat("x", size-numberLen)
 }

@@ -32,9 +32,9 @@ var (
 // returning is the number of devices that return after a step.
 const returning = 1000
 
-// TestFleet measures what clients notice of the usual events in a cluster with a fleet of absent
-// devices. Each is a user with access rules, and has a persistent session, two subscriptions
-// and a retained status.
+// TestFleet measures what clients notice of the usual events in a cluster with a fleet of offline
+// devices. Each is a user with access rules, and has a persistent session, two subscriptions and a
+// retained status.
 func TestFleet(t *testing.T) {
 	if *devices == 0 {
 		t.Skip("run by make fleet")

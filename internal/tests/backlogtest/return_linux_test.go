@@ -81,8 +81,8 @@ func consume(t *testing.T, c *mqtttest.Client, copies []atomic.Int32, missing *a
 	}
 }
 
-// Ten members are away while 190 MB arrive for their group. After a restart they return, one every
-// 200 ms, each to another node than before.
+// Ten members are offline while 190 MB arrive for their group. After a restart they return, one
+// every 200 ms, each to another node than before.
 func TestGroupReturns(t *testing.T) {
 	const members, messages = 10, 190_000
 	for _, qos := range []packets.QoS{1, 2} {

@@ -24,7 +24,7 @@ const (
 )
 
 // TestFullFleetFitsAfterARoll fills three nodes until they refuse sessions, and restarts one after
-// another. That leaves the sessions on two nodes, which must still have room for them.
+// another. That leaves the sessions on two nodes, which must still have space for them.
 func TestFullFleetFitsAfterARoll(t *testing.T) {
 	if *program == "" {
 		t.Skip("run by make fleet-roll")

@@ -70,7 +70,7 @@ func TestNothingIsDeliveredAfterARightIsWithdrawn(t *testing.T) {
 
 // TestRechecksOfRightsDoNotWaitForEachOther checks that a withdrawn right takes effect although the
 // Authorizer does not respond for many other clients, whether it observes its context or not, and
-// also if rights change again in the meantime.
+// also if permissions change again in the meantime.
 func TestRechecksOfRightsDoNotWaitForEachOther(t *testing.T) {
 	for name, deaf := range map[string]bool{"it looks at ctx": false, "it does not": true} {
 		t.Run(name, func(t *testing.T) {
@@ -314,7 +314,7 @@ func TestRightsStandWhileTheAuthorizerIsAway(t *testing.T) {
 	})
 }
 
-// TestRestoredSessionGetsNothingItMayNotHave checks that rights that were withdrawn while the
+// TestRestoredSessionGetsNothingItMayNotHave checks that permissions that were withdrawn while the
 // broker was stopped do not apply to a restored session.
 func TestRestoredSessionGetsNothingItMayNotHave(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -16,7 +16,7 @@ import (
 	"github.com/shoalmq/shoal/storage/memory"
 )
 
-// A fleet has enough absent devices for a message to be a broadcast. Each second message is large
+// A fleet has enough offline devices for a message to be a broadcast. Each second message is large
 // enough to share its body, and the first device gets a message in between.
 const fleetDevices, fleetMessages = 64, 40
 

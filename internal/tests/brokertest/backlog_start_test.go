@@ -16,7 +16,7 @@ import (
 )
 
 // countedScans outlives its brokers. It counts the entries that they read, and can hold back the
-// reads that begin within the queue of one session.
+// reads that start within the queue of one session.
 type countedScans struct {
 	shoal.Storage
 	entries atomic.Int64

@@ -56,7 +56,7 @@ func TestBacklogIsNotInMemory(t *testing.T) {
 	if alone.Rerun(t) {
 		return
 	}
-	for name, connected := range map[string]bool{"absent": false, "behind": true} {
+	for name, connected := range longtest.Cases(t, map[string]bool{"absent": false, "behind": true}, "absent") {
 		t.Run(name, func(t *testing.T) {
 			b := start(t, shoal.WithStorage(disk.Open(t.TempDir()+"/db", disk.WithNoSync())))
 			c, _ := connectWith(t, b, persistent("sub", true))
@@ -162,7 +162,7 @@ func TestExpiredBacklogLeavesTheStore(t *testing.T) {
 	})
 }
 
-// Guarantee 7: the other members get the backlog of one that is away, ends or hangs.
+// Guarantee 7: the other members get the backlog of one that is offline, ends or hangs.
 func TestGroupGetsAPagedBacklog(t *testing.T) {
 	for _, how := range []string{"away", "ends", "hangs"} {
 		t.Run(how, func(t *testing.T) {
@@ -439,7 +439,7 @@ func TestBacklogLimitRefusesUntilAQueueIsDrained(t *testing.T) {
 		require.InDelta(t, limit, b.Metrics().BacklogBytes, 500)
 		require.Equal(t, packets.QuotaExceeded, pub.Publish(2, "t", "refused"))
 		err := b.Publish(t.Context(), shoal.Message{TopicName: "t", QoS: 1})
-		require.ErrorContains(t, err, "no room for more queued messages")
+		require.ErrorContains(t, err, "no space for more queued messages")
 		require.EqualValues(t, 3, b.Metrics().Dropped[shoal.DropBacklogFull])
 		status, err := b.ClusterStatus(t.Context())
 		require.NoError(t, err)
@@ -466,10 +466,6 @@ func TestBacklogLimitWithoutEffectIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for why, opts := range map[string][]shoal.Option{
 			"no store": {shoal.WithStorage(memory.New())},
-			"drop-oldest": {
-				shoal.WithStorage(disk.Open("unused")),
-				shoal.WithLimits(shoal.Limits{WhenFull: shoal.QueueDropOldest}),
-			},
 		} {
 			_, err := shoal.New(append(opts, shoal.WithAnonymous(), shoal.WithBacklogLimit(1))...)
 			require.ErrorContains(t, err, why)

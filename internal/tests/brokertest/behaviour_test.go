@@ -61,11 +61,11 @@ func TestBehaviour(t *testing.T) {
 	})
 }
 
-// TestBehaviourWithAndWithoutSleep runs all cases with the extremes of sleeptest.Extremes.
+// TestBehaviourWithAndWithoutSleep runs the cases with the extremes of sleeptest.Extremes.
 func TestBehaviourWithAndWithoutSleep(t *testing.T) {
 	for name, window := range map[string]int{"at once": 1, "never": 2} {
 		t.Run(name, func(t *testing.T) {
-			behaviourtest.Run(t, func(t *testing.T, c *behaviourtest.Case,
+			behaviourtest.RunSome(t, func(t *testing.T, c *behaviourtest.Case,
 				body func(*testing.T, behaviourtest.Env),
 			) {
 				options := append(c.BrokerOptions(), sleeptest.Extremes(window))

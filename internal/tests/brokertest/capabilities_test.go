@@ -96,7 +96,7 @@ func TestServerReferenceSendsClientsElsewhere(t *testing.T) {
 }
 
 // TestRefusedPublishIsAnsweredWithTheReason checks that the acknowledgement of a refused PUBLISH
-// has a Reason String, also if the decision is from the cache. There is none if the client does not
+// has a Reason String, even if the decision is from the cache. There is none if the client does not
 // want it, or if it would not fit [MQTT-3.1.2-29] [MQTT-3.4.2-2] [MQTT-3.5.2-2].
 func TestRefusedPublishIsAnsweredWithTheReason(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -238,7 +238,7 @@ func TestCapabilitiesHoldForMQTT3(t *testing.T) {
 }
 
 // TestDeliveryPerSubscriptionSendsACopyForEach checks WithDeliveryPerSubscription: each
-// subscription gets its own copy with its QoS and its identifier, also while the client is
+// subscription gets its own copy with its QoS and its identifier, even while the client is
 // disconnected, except where No Local forbids it (section 3.3.4).
 func TestDeliveryPerSubscriptionSendsACopyForEach(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -15,7 +15,7 @@ import (
 
 // These tests change the clock of the whole process, so they do not run in parallel.
 
-// queueCommands queues a message for the absent client "door" for each expiry, and retains one.
+// queueCommands queues a message for the offline client "door" for each expiry, and retains one.
 func queueCommands(t *testing.T, b *shoal.Broker, expiries ...time.Duration) {
 	t.Helper()
 	door, _ := connectWith(t, b, persistent("door", true))

@@ -83,7 +83,7 @@ func TestWillOfAConnectionThatIsTakenOver(t *testing.T) {
 	}
 }
 
-// revocable is an Authorizer that can withdraw the rights of publishers.
+// revocable is an Authorizer that can withdraw the permissions of publishers.
 type revocable struct {
 	whoeverTheySay
 	revoked atomic.Pointer[string]

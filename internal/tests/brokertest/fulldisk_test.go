@@ -25,7 +25,7 @@ import (
 
 const smallDiskMiB = 60
 
-// fullDisk is a broker on a small disk with absent clients, each of which has a topic.
+// fullDisk is a broker on a small disk with offline clients, each of which has a topic.
 type fullDisk struct {
 	t        *testing.T
 	b        *shoal.Broker
@@ -157,7 +157,7 @@ func (f *fullDisk) problems() string {
 }
 
 // fillUntilReported calls publish until the status has a problem. One refusal is not enough, since
-// the store gets some room back when it deletes a log.
+// the store gets some space back when it deletes a log.
 func (f *fullDisk) fillUntilReported(publish func()) {
 	problems := f.problems()
 	require.Empty(f.t, problems)
@@ -165,7 +165,7 @@ func (f *fullDisk) fillUntilReported(publish func()) {
 		require.Less(f.t, (f.sent-first)*f.size, 10*smallDiskMiB<<20, "the status has no problem")
 		publish()
 	}
-	require.Contains(f.t, problems, "has no room")
+	require.Contains(f.t, problems, "has no space")
 }
 
 func (f *fullDisk) awaitNoProblem() {
@@ -202,7 +202,8 @@ func TestStatusOfADiskThatRetainedMessagesFill(t *testing.T) {
 	})
 }
 
-// The disk has room for the copy of the file, but not for its contents as well.
+// The disk has space for the copy of the file, but not for its contents as
+// well.
 func TestRestoreOntoADiskThatIsTooSmall(t *testing.T) {
 	t.Parallel()
 	small := testservers.SmallDisk(t, 40)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"hash/crc32"
 	"log/slog"
 	"net"
 	"slices"
@@ -31,13 +32,17 @@ import (
 // clients must not notice anything.
 func FuzzConnection(f *testing.F) {
 	seeds := fuzzSeeds()
-	if flag.Lookup("test.fuzz").Value.String() == "" {
-		seeds = longtest.Some(f, len(seeds)/8, seeds)
+	isQuick := flag.Lookup("test.fuzz").Value.String() == "" && !longtest.Enabled(f)
+	if isQuick {
+		seeds = longtest.Some(f, len(seeds)/32, seeds)
 	}
 	for _, script := range seeds {
 		f.Add(script)
 	}
 	f.Fuzz(func(t *testing.T, script []byte) {
+		if isQuick && crc32.ChecksumIEEE(script)%4 != 0 {
+			t.Skip("each script takes a process: make test-long runs all")
+		}
 		if len(script) > 4096 || alone.Rerun(t) {
 			return
 		}
@@ -112,8 +117,7 @@ func fuzzBroker(t *testing.T, script []byte) {
 	}
 	check("after")
 	h.close()
-	time.Sleep(time.Hour) // wills, expiry
-	synctest.Wait()
+	synctest.Sleep(time.Hour) // wills, expiry
 	require.LessOrEqual(t, b.Metrics().ConnectionsOpen, 2)
 }
 

@@ -12,7 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/internal/base/burst"
+	"github.com/shoalmq/shoal/internal/base/outbox"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -29,6 +30,7 @@ func (a *countingAuthorizer) Authorize(context.Context, *shoal.AccessRequest) er
 }
 
 func TestGatewayIsAuthorizedOnceForEachTopic(t *testing.T) {
+	longtest.Only(t, "it publishes to 48,000 topics three times")
 	synctest.Test(t, func(t *testing.T) {
 		a := new(countingAuthorizer)
 		gateway := connect(t, startWith(t, shoal.WithAuthenticator(a)), "gateway")
@@ -161,10 +163,10 @@ func TestMessagesOfABurstShareTheirWrite(t *testing.T) {
 		b := start(t, shoal.WithBridge(keeper), shoal.WithMemoryOnly())
 		host := <-keeper
 		time.Sleep(time.Minute) // messages first wait for the bridge to subscribe
-		var incoming burst.Burst
+		var incoming outbox.Burst
 		publish := func() {
 			for i := range 50 {
-				err := host.PublishAsync(burst.With(t.Context(), &incoming),
+				err := host.PublishAsync(outbox.WithBurst(t.Context(), &incoming),
 					shoal.Message{TopicName: strconv.Itoa(i)}, func(error) {})
 				if err != nil {
 					t.Error(err)
@@ -174,7 +176,7 @@ func TestMessagesOfABurstShareTheirWrite(t *testing.T) {
 		}
 		began := time.Now()
 		require.Equal(t, 1, writesFor(t, b, 50, func() { publish(); incoming.Flush() }))
-		require.Less(t, time.Since(began), burst.LongestDelay)
+		require.Less(t, time.Since(began), outbox.MaxBurstDelay)
 		require.Equal(t, 1, writesFor(t, b, 50, publish), "a bridge that waits holds nothing back")
 	})
 }

@@ -147,7 +147,7 @@ func attack(addr string, i int) error {
 	case 4: // is gone at once
 		return nil
 	case 5:
-		// A valid CONNECT is followed by nonsense that begins with a reserved packet type. A
+		// A valid CONNECT is followed by nonsense that starts with a reserved packet type. A
 		// PUBLISH would be allowed to arrive slowly.
 		connect()
 		_, _ = conn.Write([]byte{0})

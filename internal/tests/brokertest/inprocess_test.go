@@ -44,7 +44,7 @@ func subscribe(t testing.TB, b *shoal.Broker, o shoal.SubscribeOptions,
 }
 
 // TestSubscriptionOfTheProgramIsOneOfItsOwn checks that subscriptions of the program are
-// independent of those of clients and of each other, also if they have the same filter.
+// independent of those of clients and of each other, even if they have the same filter.
 func TestSubscriptionOfTheProgramIsOneOfItsOwn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := start(t)

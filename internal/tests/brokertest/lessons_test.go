@@ -15,6 +15,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/testkit/alone"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -46,7 +47,7 @@ func TestIdentifiersOfBothDirectionsAreTwoSpaces(t *testing.T) {
 }
 
 // TestMessagesThatWaitedForTheWindowGiveTheirPlaceBack checks that messages that had to wait
-// because of the Receive Maximum are not counted as in flight for ever.
+// because of the Receive Maximum are not counted as in flight forever.
 func TestMessagesThatWaitedForTheWindowGiveTheirPlaceBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := start(t)
@@ -175,8 +176,7 @@ func TestExpiredSessionLeavesNothingBehind(t *testing.T) {
 		c.Subscribe(1, "t", "a/#", "$share/g/t", "+")
 		c.Close()
 		require.Equal(t, 4, b.Metrics().Subscriptions)
-		time.Sleep(11 * time.Second) // of the bubble
-		synctest.Wait()
+		synctest.Sleep(11 * time.Second) // of the bubble
 		m := b.Metrics()
 		require.Zero(t, m.Subscriptions)
 		require.Zero(t, m.Sessions)
@@ -259,6 +259,7 @@ func TestLongResendKeepsItsOrder(t *testing.T) {
 // TestLongKeepAliveDoesNotOverflow checks that one and a half times the longest Keep Alive does not
 // overflow.
 func TestLongKeepAliveDoesNotOverflow(t *testing.T) {
+	longtest.Only(t, "it simulates a whole day")
 	synctest.Test(t, func(t *testing.T) {
 		b := start(t)
 		c, _ := connectWith(t, b, &packets.Connect{
@@ -274,7 +275,7 @@ func TestLongKeepAliveDoesNotOverflow(t *testing.T) {
 	})
 }
 
-// faulty is a connection whose writes begin to fail in the middle of a packet, with an error other
+// faulty is a connection whose writes start to fail in the middle of a packet, with an error other
 // than net.ErrClosed.
 type faulty struct {
 	net.Conn

@@ -76,7 +76,7 @@ func TestEveryMessageThatIsLetInCanBeDelivered(t *testing.T) {
 }
 
 // TestExpiredMessagesGiveUpTheirPlace checks that a queue that is full of expired messages accepts
-// new ones, also while messages are in flight, and that each expired message is counted.
+// new ones, even while messages are in flight, and that each expired message is counted.
 func TestExpiredMessagesGiveUpTheirPlace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := start(t, shoal.WithLimits(shoal.Limits{QueuedMessages: 10}))

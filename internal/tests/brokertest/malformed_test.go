@@ -56,7 +56,7 @@ func TestErrorReachesABusyClient(t *testing.T) {
 				code packets.ReasonCode
 			}{
 				{"\xc1\x00", packets.MalformedPacket},
-				// The client begins to send the 256 MiB that it has announced.
+				// The client starts to send the 256 MiB that it has announced.
 				{"\x30\xff\xff\xff\x7f\x00\x01t", packets.PacketTooLarge},
 			} {
 				conn, err := dial()

@@ -9,6 +9,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/testkit/alone"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -99,7 +100,7 @@ func TestMemoryAtEachLimit(t *testing.T) {
 	if alone.Rerun(t) {
 		return
 	}
-	for _, f := range fillings {
+	for _, f := range longtest.Some(t, 2, fillings) {
 		t.Run(f.limit, func(t *testing.T) {
 			b := start(t, f.opt(f.n))
 			fill := f.fill

@@ -74,7 +74,7 @@ func TestMountPointIsBeforeAllTopicsOfAClient(t *testing.T) {
 	})
 }
 
-// With a mount point, topics that begin with '$' cannot be used. Below the mount point, wildcards
+// With a mount point, topics that start with '$' cannot be used. Below the mount point, wildcards
 // would match them [MQTT-4.7.2-1].
 func TestTopicsOfTheServerAreOutsideOfMountPoints(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -13,7 +13,7 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// byHand returns the options of a subscription with a Name, QoS 2 and AcknowledgeByHand.
+// byHand returns the options of a durable subscription, QoS 2 and AcknowledgeByHand.
 func byHand(name string) shoal.SubscribeOptions {
 	return shoal.SubscribeOptions{QoS: 2, Name: name, AcknowledgeByHand: true, RetainHandling: 1}
 }
@@ -26,7 +26,7 @@ func post(t testing.TB, b *shoal.Broker, topic, payload string, qos packets.QoS)
 	}))
 }
 
-// After a restart, a subscription with a Name continues with the messages that were not
+// After a restart, a durable subscription continues with the messages that were not
 // acknowledged, and then with those that have arrived in the meantime.
 func TestNamedSubscriptionResumes(t *testing.T) {
 	restarts(t, func(t *testing.T, restart func() *shoal.Broker) {
@@ -72,7 +72,7 @@ func TestNamedSubscriptionResumes(t *testing.T) {
 }
 
 // At most Buffer messages with BufferBytes bytes are unacknowledged at a time. Acknowledgements in
-// any order make room for further ones.
+// any order make space for further ones.
 func TestNamedSubscriptionIsBounded(t *testing.T) {
 	for name, o := range map[string]shoal.SubscribeOptions{
 		"messages": {QoS: 1, Name: "n", AcknowledgeByHand: true, Buffer: 2},
@@ -235,8 +235,8 @@ func TestNamedSubscriptionEndsWithBroker(t *testing.T) {
 	})
 }
 
-// A named subscription gets all retained messages, also if there are more than
-// SubscribeOptions.Buffer.
+// A durable subscription gets all retained messages, even if there are more
+// than SubscribeOptions.Buffer.
 func TestNamedSubscriptionGetsAllRetainedMessages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := start(t)

@@ -19,6 +19,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -108,7 +109,7 @@ func (e sqlError) Error() string    { return "SQLSTATE " + string(e) }
 func (e sqlError) SQLState() string { return string(e) }
 
 func TestFailureOfTheBackendDeniesNothing(t *testing.T) {
-	for name, err := range map[string]error{
+	for name, err := range longtest.SomeOf(t, 2, map[string]error{
 		"reset":    fmt.Errorf("query: %w", errReset),
 		"DNS":      &net.DNSError{Err: "no such host", IsNotFound: true},
 		"HTTP":     &url.Error{Op: "Post", URL: "http://users", Err: errors.New("http2: client connection lost")},
@@ -117,7 +118,7 @@ func TestFailureOfTheBackendDeniesNothing(t *testing.T) {
 		"pool":     driver.ErrBadConn,
 		"shutdown": sqlError("57P01"),
 		"hang":     errHang,
-	} {
+	}) {
 		for _, v := range []packets.Version{packets.V311, packets.V5} {
 			t.Run(fmt.Sprint(name, "/", v), func(t *testing.T) {
 				withBackend(t, v, func(t *testing.T, b *shoal.Broker, d *backend, device, sub *mqtttest.Client) {
@@ -235,7 +236,7 @@ func TestPublishWithoutADecisionIsHeld(t *testing.T) {
 	}
 }
 
-// A backend may fail at one topic for ever.
+// A backend may fail at one topic forever.
 func TestClientWithoutADecisionHoldsNoOtherUp(t *testing.T) {
 	withBackend(t, packets.V5, func(t *testing.T, b *shoal.Broker, d *backend, device, sub *mqtttest.Client) {
 		for i := range 20 {

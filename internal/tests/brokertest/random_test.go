@@ -625,7 +625,7 @@ func (m *mortal) lose() {
 
 // settle decides what must happen to the last will, now that the client connects again, or never
 // will. The will is published once [MQTT-3.1.2-8], unless the client is back before the end of the
-// delay [MQTT-3.1.3-9]. After a restart, the delay may begin again.
+// delay [MQTT-3.1.3-9]. After a restart, the delay may start again.
 func (m *mortal) settle(returns bool) {
 	if len(m.wills) == 0 {
 		return

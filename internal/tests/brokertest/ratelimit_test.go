@@ -38,7 +38,7 @@ func limited(t *testing.T, l shoal.RateLimits, opts ...shoal.Option) (*shoal.Bro
 	}
 }
 
-// flood sends n messages without waiting. Their topics are numbers that begin with first.
+// flood sends n messages without waiting. Their topics are numbers that start with first.
 func flood(cl *mqtttest.Client, qos packets.QoS, first, n, size int) {
 	for i := first; i < first+n; i++ {
 		p := &packets.Publish{TopicName: strconv.Itoa(i), QoS: qos, Payload: make([]byte, size)}

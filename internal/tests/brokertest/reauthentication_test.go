@@ -136,7 +136,7 @@ func TestReauthenticationRefused(t *testing.T) {
 }
 
 // TestReauthenticationAsAnotherPrincipalIsRefused checks that a session stays with the principal
-// that created it, also if the client authenticates again while it is connected.
+// that created it, even if the client authenticates again while it is connected.
 func TestReauthenticationAsAnotherPrincipalIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := startWith(t, shoal.WithAuthenticator(newTurns()))
@@ -151,7 +151,7 @@ func TestReauthenticationAsAnotherPrincipalIsRefused(t *testing.T) {
 }
 
 // TestReauthenticationChecksSubscriptionsAgain checks that a client whose new login has fewer
-// rights gets no more messages that it is not allowed to receive.
+// permissions gets no more messages that it is not allowed to receive.
 func TestReauthenticationChecksSubscriptionsAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for qos := range packets.QoS(3) {

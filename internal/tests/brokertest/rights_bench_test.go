@@ -96,7 +96,7 @@ func (c *benchClient) flush() error {
 	return err
 }
 
-// receive reads n packets of less than 128 bytes, and acknowledges the messages of QoS 1.
+// receive reads n packets of less than 128 bytes, and acknowledges the QoS 1 messages.
 func (c *benchClient) receive(n int) error {
 	for range n {
 		if c.in.Buffered() == 0 && len(c.out) > 0 {

@@ -10,7 +10,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
-	"github.com/shoalmq/shoal/internal/transport/pipe"
+	"github.com/shoalmq/shoal/internal/transport/wire"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -94,7 +94,7 @@ func dialFrom(t testing.TB, a *anywhere, ip string, v packets.Version) *mqtttest
 	t.Helper()
 	addr := net.ParseIP(ip)
 	require.NotNil(t, addr)
-	client, server := pipe.New("anywhere")
+	client, server := wire.Pipe("anywhere")
 	a.conns <- from{server, &net.TCPAddr{IP: addr, Port: 4711}}
 	return mqtttest.New(t, client, v)
 }

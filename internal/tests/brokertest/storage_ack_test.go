@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/storage/memory"
@@ -295,9 +296,7 @@ func TestReleasedIdentifierIsStored(t *testing.T) {
 // TestStartDoesNotWaitForWills checks that a broker that was killed while many clients with wills
 // were connected starts at once, although publishing the wills takes a while.
 func TestStartDoesNotWaitForWills(t *testing.T) {
-	if testing.Short() {
-		t.Skip("slow with the race detector")
-	}
+	longtest.Only(t, "it connects 7,000 devices")
 	synctest.Test(t, func(t *testing.T) {
 		const devices = 7000
 		store := memory.New()

@@ -92,14 +92,13 @@ func TestRestartsDoNotProlongASession(t *testing.T) {
 		c.Subscribe(1, "t")
 		for range 10 {
 			b = restart()
-			time.Sleep(time.Minute)
-			synctest.Wait()
+			synctest.Sleep(time.Minute)
 		}
 		require.Zero(t, b.Metrics().Sessions)
 	})
 }
 
-// TestExpiredRetainedMessagesLeaveTheStore checks that the store does not grow for ever if retained
+// TestExpiredRetainedMessagesLeaveTheStore checks that the store does not grow forever if retained
 // messages with a Message Expiry Interval are published to new topics again and again.
 func TestExpiredRetainedMessagesLeaveTheStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -112,8 +111,7 @@ func TestExpiredRetainedMessagesLeaveTheStore(t *testing.T) {
 				Properties: packets.Properties{MessageExpiryInterval: packets.Some(uint32(10))},
 			})
 		}
-		time.Sleep(time.Hour)
-		synctest.Wait()
+		synctest.Sleep(time.Hour)
 		require.Zero(t, b.Metrics().RetainedMessages)
 		stop(t, b)
 		b = start(t, shoal.WithStorage(&run{Storage: store}))
@@ -310,7 +308,7 @@ func (d dying) Commit(ctx context.Context, ops []shoal.Op) error {
 }
 
 // TestLargeMessageComesOnceOverACrash checks that a QoS 2 message comes once if the broker is
-// killed after a commit, although the message takes more room in the store than one commit usually
+// killed after a commit, although the message takes more space in the store than one commit usually
 // has, because it has many subscribers.
 func TestLargeMessageComesOnceOverACrash(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

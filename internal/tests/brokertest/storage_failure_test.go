@@ -318,7 +318,7 @@ func TestFailingStoreIsLeftInPeace(t *testing.T) {
 	})
 }
 
-// A store that does not respond is treated like one that fails, and nothing waits for ever.
+// A store that does not respond is treated like one that fails, and nothing waits forever.
 func TestHangingStoreTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &gated{Store: memory.New()}
@@ -355,7 +355,7 @@ func TestHangingStoreTimesOut(t *testing.T) {
 	})
 }
 
-// While a store does not respond, clients still get answers. A session that began before can end.
+// While a store does not respond, clients still get answers. A session that started before can end.
 func TestClientsAreServedWhileTheStoreHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &gated{Store: memory.New()}

@@ -148,7 +148,7 @@ func TestGroupDropsNothingWhileAMemberHasRoom(t *testing.T) {
 }
 
 // TestMessageThatIsTooLargeForTheConnectedMember checks that a message of a shared group waits for
-// an absent member if the connected one cannot receive it [MQTT-3.1.2-25], and that it is reported
+// an offline member if the connected one cannot receive it [MQTT-3.1.2-25], and that it is reported
 // as dropped only if no member takes it.
 func TestMessageThatIsTooLargeForTheConnectedMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -328,8 +328,7 @@ func TestExpiryOverRestart(t *testing.T) {
 		time.Sleep(90 * time.Second) // of the bubble
 		b = run()
 		require.Equal(t, 2, b.Metrics().Sessions)
-		time.Sleep(20 * time.Second)
-		synctest.Wait()
+		synctest.Sleep(20 * time.Second)
 		require.Equal(t, 1, b.Metrics().Sessions)
 		require.Equal(t, 1, b.Metrics().RetainedMessages)
 		stop(t, b)

@@ -152,8 +152,8 @@ func TestWillsOutliveTheProcess(t *testing.T) {
 	}
 }
 
-// A will goes on waiting over any number of restarts, a graceful one included, and its delay
-// is not begun anew.
+// A will goes on waiting over any number of restarts, a graceful one included, and its delay is not
+// started anew.
 func TestWillDelayGoesOnOverRestarts(t *testing.T) {
 	kills(t, func(t *testing.T, restart func() *shoal.Broker) {
 		b := restart()

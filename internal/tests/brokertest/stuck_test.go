@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/internal/transport/pipe"
+	"github.com/shoalmq/shoal/internal/transport/wire"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/storage/memory"
 )
@@ -231,7 +231,7 @@ func getStuck(t *testing.T, opts func(stuck) []shoal.Option, method string) {
 	b, err := shoal.New(append(opts(s), shoal.WithListener(l))...)
 	require.NoError(t, err)
 	require.NoError(t, b.Start(t.Context()))
-	mine, brokers := pipe.New("stuck")
+	mine, brokers := wire.Pipe("stuck")
 	l.conns <- stuckConn{brokers, s, method}
 	will := &packets.Will{TopicName: "will"}
 	all := encoded(t, packets.V5, &packets.Connect{

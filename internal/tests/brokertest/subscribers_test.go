@@ -60,7 +60,7 @@ func TestSubscriptionsForATopicAreThoseThatMatchIt(t *testing.T) {
 	})
 }
 
-// tenantByClientID gives the tenant t to the clients whose ClientIDs begin with that letter.
+// tenantByClientID gives the tenant t to the clients whose ClientIDs start with that letter.
 type tenantByClientID struct{}
 
 func (tenantByClientID) Authenticate(_ context.Context, c *shoal.Credentials,

@@ -90,7 +90,7 @@ func TestSubscriptionWorksAgainWhenItsRightReturns(t *testing.T) {
 	}
 }
 
-// As in mosquitto, an absent client keeps what was queued before, and gets nothing that was
+// As in mosquitto, an offline client keeps what was queued before, and gets nothing that was
 // published while it had no right to it.
 func TestAbsentClientKeepsItsQueueOverAMistakeInTheRules(t *testing.T) {
 	const right, wrong = "anonymous: true\nrules: [{allow: both, topic: a/+}]", "anonymous: true"

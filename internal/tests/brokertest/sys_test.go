@@ -100,7 +100,7 @@ func TestSysTreeInterval(t *testing.T) {
 	})
 }
 
-// A filter that begins with a wildcard does not match $SYS [MQTT-4.7.2-1].
+// A filter that starts with a wildcard does not match $SYS [MQTT-4.7.2-1].
 func TestSysTreeMatches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := start(t)

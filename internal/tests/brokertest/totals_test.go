@@ -53,7 +53,7 @@ func as(user, id string) *packets.Connect {
 }
 
 // The number of sessions is limited in total and for each tenant. A session that ends or is
-// discarded makes room for another. A client with a session can always reconnect.
+// discarded makes space for another. A client with a session can always reconnect.
 func TestSessionsAreBoundedInTotalAndByTenant(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := startWith(t, shoal.WithAuthenticator(tenantsByPrefix{}),
@@ -95,7 +95,7 @@ func TestSessionsAreBoundedInTotalAndByTenant(t *testing.T) {
 }
 
 // The number of subscriptions is limited in total. A subscription with the same filter replaces the
-// first one, and each one that ends makes room for another.
+// first one, and each one that ends makes space for another.
 func TestSubscriptionsAreBoundedInTotal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := start(t, shoal.WithTotalLimits(shoal.TotalLimits{Subscriptions: 3}))
@@ -125,7 +125,7 @@ func TestSubscriptionsAreBoundedInTotal(t *testing.T) {
 }
 
 // The size of all queues is limited in total. A client that acknowledges its messages gets all of
-// them. Other messages are dropped with a reason, and each one that is acknowledged makes room for
+// them. Other messages are dropped with a reason, and each one that is acknowledged makes space for
 // another.
 func TestQueuedBytesAreBoundedInTotal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -161,7 +161,7 @@ func TestQueuedBytesAreBoundedInTotal(t *testing.T) {
 }
 
 // Retained messages are limited by number and by size, in total and for each tenant. A new one for
-// the same topic replaces the old one, and one that is deleted or expires makes room for another.
+// the same topic replaces the old one, and one that is deleted or expires makes space for another.
 func TestRetainedMessagesAreBoundedInTotalAndByTenant(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := memory.New()
@@ -222,7 +222,7 @@ func TestRetainedMessagesAreBoundedInTotalAndByTenant(t *testing.T) {
 	})
 }
 
-// If there is no room for a retained will, it is published without RETAIN.
+// If there is no space for a retained will, it is published without RETAIN.
 func TestWillThatCannotBeRetainedIsHeard(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := start(t, shoal.WithTotalLimits(shoal.TotalLimits{RetainedMessages: 1}))

@@ -3,6 +3,7 @@ package brokertest
 import (
 	"context"
 	"fmt"
+	"maps"
 	"net"
 	"net/http/httptest"
 	"net/netip"
@@ -16,9 +17,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/internal/testkit/timelimit"
-	"github.com/shoalmq/shoal/internal/transport/pipe"
+	"github.com/shoalmq/shoal/internal/transport/wire"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -40,7 +42,7 @@ var ways = map[string]func(t *testing.T, b *shoal.Broker) (net.Conn, error){
 	},
 	"Dial": func(t *testing.T, b *shoal.Broker) (net.Conn, error) { return b.Dial(t.Context()) },
 	"ServeConn": func(_ *testing.T, b *shoal.Broker) (net.Conn, error) {
-		mine, brokers := pipe.New("served")
+		mine, brokers := wire.Pipe("served")
 		return mine, b.ServeConn(brokers)
 	},
 }
@@ -131,8 +133,11 @@ func (bound *bound) settings(listeners []string) any {
 // connections.
 func TestBoundsHoldWhicheverWayClientsCome(t *testing.T) {
 	t.Parallel()
-	for way := range ways {
-		for _, bound := range bounds {
+	for i, way := range slices.Sorted(maps.Keys(ways)) {
+		for j, bound := range bounds {
+			if (i+j)%4 != 0 && !longtest.Enabled(t) {
+				continue // the quick test still has each bound and each way
+			}
 			if strings.Contains(bound.not, way) {
 				continue
 			}

@@ -23,8 +23,8 @@ import (
 	"github.com/shoalmq/shoal/internal/testkit/behaviourtest"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
-	"github.com/shoalmq/shoal/internal/transport/pipe"
 	"github.com/shoalmq/shoal/internal/transport/poll"
+	"github.com/shoalmq/shoal/internal/transport/wire"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/storage/memory"
 )
@@ -155,7 +155,7 @@ func TestTurnsAreDetachedBeforeUserCode(t *testing.T) {
 	for name := range readerCalls(nil) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				mine, brokers := pipe.New("turns")
+				mine, brokers := wire.Pipe("turns")
 				c := &turnConn{Conn: brokers}
 				detached := make(chan bool, 1)
 				b := startWith(t, readerCalls(func(string) { detached <- c.detached.Load() })[name]...)
@@ -347,7 +347,7 @@ func (c *turnConn) fill() error {
 	return nil
 }
 
-// Read begins with the bytes that have started the turn, as the handshake of TLS needs them.
+// Read starts with the bytes that have started the turn, as the handshake of TLS needs them.
 func (c *turnConn) Read(b []byte) (int, error) {
 	if err := c.fill(); err != nil {
 		return 0, err

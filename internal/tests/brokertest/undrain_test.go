@@ -69,5 +69,5 @@ func TestUndrainOpensTheListenersAgain(t *testing.T) {
 	}
 
 	require.NoError(t, b.Drain(ctx, shoal.DrainOptions{}))
-	require.ErrorContains(t, b.UndrainNode(ctx, ""), "belongs to the program")
+	require.ErrorContains(t, b.UndrainNode(ctx, ""), "belongs to the application")
 }

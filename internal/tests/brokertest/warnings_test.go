@@ -30,8 +30,7 @@ func TestOverflowOfAQueueIsLogged(t *testing.T) {
 		require.Regexp(t, `a message was dropped" client_id=absent reason=queue_full topic=t `+
 			`limit="3 messages.* setting="Limits.QueuedMessages`, first[0])
 
-		time.Sleep(time.Minute)
-		synctest.Wait()
+		synctest.Sleep(time.Minute)
 		require.Len(t, log.with("WARN"), 2)
 		require.Len(t, log.with("client_id=absent reason=queue_full count=6"), 1)
 	})

@@ -164,7 +164,7 @@ func TestWebSocketListenersAreHeldToConnectTimeout(t *testing.T) {
 	require.NotErrorIs(t, err, os.ErrDeadlineExceeded)
 
 	for text, o := range map[string]shoal.Option{
-		"is no path":          shoal.WithListen("ws://:80/{"),
+		"is not a path":       shoal.WithListen("ws://:80/{"),
 		"WithWebSocketOrigin": shoal.WithWebSocketOrigins("[x"),
 	} {
 		_, err := shoal.New(shoal.WithAnonymous(), o)

@@ -18,7 +18,7 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// sink is another system, which is away until it is opened.
+// sink is another system, which is offline until it is opened.
 type sink struct {
 	mu     sync.Mutex
 	isOpen bool
@@ -149,6 +149,7 @@ func (a *attended) begin(s *system) {
 
 // The outage is longer than a queue in memory may be.
 func TestOutageLosesNothingWithoutAnySetting(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	a := attend(consumers...)
 	outage := func(n, size int) func(*testing.T, *system) {
 		return func(t *testing.T, s *system) {
@@ -170,7 +171,10 @@ func TestOutageLosesNothingWithoutAnySetting(t *testing.T) {
 		}
 	}
 	t.Run("70 MB", func(t *testing.T) { everywhere(t, a.options(), outage(1100, 64<<10)) })
-	t.Run("110,000 messages", func(t *testing.T) { longtest.Or(t, alone, everywhere)(t, a.options(), outage(110_000, 0)) })
+	t.Run("110,000 messages", func(t *testing.T) {
+		longtest.Only(t, "each consumer takes 110,000 messages")
+		everywhere(t, a.options(), outage(110_000, 0))
+	})
 }
 
 // publishUntilAcknowledged publishes the numbers from 0 to n-1 as a client library does: after a
@@ -260,7 +264,7 @@ func TestSubscriptionWithoutANameReturnsAnErrorAtItsGap(t *testing.T) {
 	})
 }
 
-// lacking is a bridge that sets each message aside while its sink is away.
+// lacking is a bridge that sets each message aside while its sink is offline.
 type lacking struct{ bridge }
 
 func (b lacking) Run(ctx context.Context, h *shoal.BridgeHost) error {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/clustertest"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/storage/memory"
@@ -32,6 +33,7 @@ func (s *system) connectWithWill(id string, payload []byte) *mqtttest.Client {
 
 // The wills are more than a full queue has for the messages that are on their way.
 func TestFullConsumerDropsNoWill(t *testing.T) {
+	longtest.Only(t, "it queues 150 MB of wills")
 	a := attend(consumers[0])
 	alone(t, a.options(shortQueues), func(t *testing.T, s *system) {
 		a.begin(s)
@@ -82,7 +84,7 @@ type keptOpen struct{ *memory.Store }
 
 func (keptOpen) Close() error { return nil }
 
-// tokens has rights that depend on more than the name of a user.
+// tokens has permissions that depend on more than the name of a user.
 type tokens struct{ isDenied atomic.Bool }
 
 func (*tokens) Authenticate(context.Context, *shoal.Credentials) (*shoal.Principal, error) {
@@ -126,6 +128,7 @@ func (s *system) breakLink() (a, b int) {
 }
 
 func TestReplacedFilterStaysWhileALinkIsBroken(t *testing.T) {
+	longtest.Only(t, "it simulates a cluster for a long time")
 	const old, next = "$share/old/t", "$share/new/#"
 	synctest.Test(t, func(t *testing.T) {
 		s := &system{t: t, cluster: clustertest.New(t, 3)}
@@ -199,6 +202,7 @@ func TestEachFullMemberIsToldOnEveryNode(t *testing.T) {
 }
 
 func TestLossOfAMessageForAllDevicesIsTold(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	const devices = 70
 	causes := map[string]func(*system){
 		"the list is too long": func(s *system) {
@@ -285,6 +289,7 @@ func countQoS2(c *mqtttest.Client) (n int) {
 
 // A backlog of QoS 2 passes from one member to another, and the broker is killed after each commit.
 func TestKillLeavesOneCopyInAGroup(t *testing.T) {
+	longtest.Only(t, "it simulates a cluster for a long time")
 	requireOneCopy := func(t *testing.T, commits [][]shoal.Op, messages int) {
 		store := &recordingStore{keptOpen: keptOpen{memory.New()}}
 		for _, ops := range commits {
@@ -327,9 +332,9 @@ func TestKillLeavesOneCopyInAGroup(t *testing.T) {
 	}
 }
 
-// A backlog that is full has no room of which a queue could get a share. But messages that would be
-// stored are refused then, so no queue needs to drop one. For a moment after a client has left, the
-// nodes still accept its messages.
+// A backlog that is full has no space of which a queue could get a share. But messages that would
+// be stored are refused then, so no queue needs to drop one. For a moment after a client has left,
+// the nodes still accept its messages.
 func TestFullBacklogCutsNoQueueShort(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		limit := clustertest.WithBroker(func(int) []shoal.Option {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/clustertest"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/storage/memory"
@@ -179,6 +180,7 @@ func TestHeldMessageEndsWithItsConnection(t *testing.T) {
 }
 
 func TestHeldMessageExpiresFromItsReceipt(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	everywhere(t, protected(), func(t *testing.T, s *system) {
 		s.fillBackend()
 		direct := s.connect(1, "direct")
@@ -340,6 +342,7 @@ func TestClientWithTooManyMessagesIsDisconnectedOnce(t *testing.T) {
 
 // The client's own queue is the full one, so its acknowledgements must pass the held message.
 func TestWaitingPublisherStillEmptiesItsQueue(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	everywhere(t, protected(), func(t *testing.T, s *system) {
 		s.fillBackend()
 		c := s.connect(1, "device")
@@ -355,6 +358,7 @@ func TestWaitingPublisherStillEmptiesItsQueue(t *testing.T) {
 }
 
 func TestConsumerThatWaitsForItsOwnAcknowledgement(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	// work answers each message of "t" on "results", and only then acknowledges it.
 	work := func(t *testing.T, c *mqtttest.Client, n int) {
 		t.Helper()
@@ -400,6 +404,7 @@ func TestConsumerThatWaitsForItsOwnAcknowledgement(t *testing.T) {
 
 // The oldest publisher of a line keeps waiting.
 func TestPublisherGoesOnWhenTheFullQueueNoLongerWantsItsMessage(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	everywhere(t, protected(), func(t *testing.T, s *system) {
 		s.leave("backend", "u")
 		s.fillBackend()
@@ -440,12 +445,12 @@ func TestFailingStoreHoldsItsPublishers(t *testing.T) {
 }
 
 func TestFailingSharedStoreHoldsThePublishersOfAllNodes(t *testing.T) {
-	for name, fail := range map[string]func(*clustertest.SharedStorage){
+	for name, fail := range longtest.Cases(t, map[string]func(*clustertest.SharedStorage){
 		"errors":       func(store *clustertest.SharedStorage) { store.Fail(errors.New("the store is away")) },
 		"write errors": func(store *clustertest.SharedStorage) { store.FailWrites(errors.New("read-only")) },
 		"no answer":    (*clustertest.SharedStorage).Hang,
 		"full":         func(store *clustertest.SharedStorage) { store.Fill(true) },
-	} {
+	}, "errors") {
 		t.Run(name, func(t *testing.T) {
 			onSharedStore(t, with(), func(t *testing.T, s *system) {
 				s.leave("backend", "t")

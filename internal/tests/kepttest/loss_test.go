@@ -12,12 +12,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/storage/disk"
 )
 
 func TestSessionWithAHoleIsNotPresent(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	ways := map[string]func(*system) (node int){
 		"at once":         func(*system) int { return 0 },
 		"when it sleeps":  func(*system) int { time.Sleep(20 * time.Second); return 0 },
@@ -107,6 +109,7 @@ func up(payload string, dup bool) *packets.Publish {
 }
 
 func TestSessionPresent0HarmsNoExchange(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	// Each client returns the messages that the reader must get.
 	for name, client := range map[string]func(*testing.T, *system, *mqtttest.Client) []string{
 		"repeats its PUBLISH": func(t *testing.T, _ *system, c *mqtttest.Client) []string {
@@ -186,6 +189,7 @@ func TestConnectedClientIsDisconnectedAtItsLoss(t *testing.T) {
 }
 
 func TestWhichDropsAreALoss(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	for name, c := range map[string]struct {
 		option shoal.Option
 		isLoss bool

@@ -272,6 +272,7 @@ func (o outage) brokerOptions(k *sink, more ...shoal.Option) func() []shoal.Opti
 }
 
 func TestFullQueueRecoversWithoutAnySetting(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	for _, o := range outages() {
 		t.Run(o.name, func(t *testing.T) {
 			k := new(sink)
@@ -280,9 +281,6 @@ func TestFullQueueRecoversWithoutAnySetting(t *testing.T) {
 				free, size = 220<<20, 100<<10 // a connected client has 64 MiB in any case
 			}
 			onSmallStores(t, free, o.brokerOptions(k), func(t *testing.T, s *system) {
-				if free > 100<<20 && s.cluster != nil {
-					longtest.Only(t, "each node copies 100 MB")
-				}
 				o.run(t, s, k, size, longtest.Or(t, 8*time.Second, time.Minute))
 			})
 		})
@@ -290,6 +288,7 @@ func TestFullQueueRecoversWithoutAnySetting(t *testing.T) {
 }
 
 func TestFullQueueRecoversAtEachLimit(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	run := func(o outage) func(*testing.T, *system) {
 		return func(t *testing.T, s *system) { o.run(t, s, new(sink), 1000, 10*time.Second) }
 	}
@@ -302,6 +301,7 @@ func TestFullQueueRecoversAtEachLimit(t *testing.T) {
 }
 
 func TestClientReturnsToAFullSharedLimit(t *testing.T) {
+	longtest.Only(t, "a fleet publishes for a long time")
 	options := with(shoal.WithTotalLimits(shoal.TotalLimits{QueuedBytes: 1 << 20}),
 		shoal.WithLimits(shoal.Limits{InFlight: 1000})) // a shorter queue would always have space
 	alone(t, options, func(t *testing.T, s *system) {
@@ -324,6 +324,7 @@ func TestClientReturnsToAFullSharedLimit(t *testing.T) {
 }
 
 func TestClientIsDisconnectedOnceForAnEpisodeOfLoss(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	everywhere(t, with(shortQueues), func(t *testing.T, s *system) {
 		s.leave("backend", "t")
 		s.publish(11, 0)
@@ -371,6 +372,7 @@ func TestClientThatStaysStuckIsDisconnectedAgain(t *testing.T) {
 
 // Both sides use QoS 2 and keep reconnecting, and the consumer has a window of one message.
 func TestReconnectsAtAFullQueueNeitherStallNorRepeat(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	everywhere(t, protected(), func(t *testing.T, s *system) {
 		consume := func(node int) *mqtttest.Client {
 			c := mqtttest.New(t, s.dial(node), packets.V5)

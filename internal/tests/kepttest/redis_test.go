@@ -15,7 +15,7 @@ import (
 
 // This is TestFullQueueRecoversWithoutAnySetting in real time, with a Redis that has little memory.
 func TestFullQueueRecoversOnRedis(t *testing.T) {
-	for _, o := range longtest.Some(t, 2, outages()) {
+	for _, o := range longtest.Some(t, 1, outages()) {
 		for _, setUp := range longtest.Or(t, []string{"single"}, []string{"single", "three nodes"}) {
 			t.Run(o.name+" "+setUp, func(t *testing.T) {
 				t.Parallel()

@@ -15,6 +15,7 @@ import (
 	"github.com/shoalmq/shoal/cluster"
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/memnet"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 )
 
 // runNode runs a program's node, which would create a cluster alone. It returns why the node does
@@ -41,6 +42,7 @@ func runNode(t *testing.T, name, dir string, opts ...shoal.Option) (reason strin
 }
 
 func TestRenamedNodeOfAProgramCreatesNoCluster(t *testing.T) {
+	longtest.Only(t, "it simulates a cluster for a long time")
 	for _, path := range []string{"data", "data/NAME", "data/NAME/raft", "raft-NAME"} {
 		t.Run(strings.ToLower(path), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

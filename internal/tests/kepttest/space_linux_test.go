@@ -3,6 +3,7 @@
 package kepttest
 
 import (
+	"context"
 	"os"
 	"path/filepath"
 	"testing"
@@ -14,6 +15,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster"
 	"github.com/shoalmq/shoal/cluster/clustertest"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
 	"github.com/shoalmq/shoal/storage/disk"
 )
@@ -43,6 +45,7 @@ func onSmallDisk(t *testing.T, mebibytes int, test func(t *testing.T, s *system,
 
 // A real store frees the space of dropped messages late.
 func TestForgottenSessionsGiveSpaceBackOnADisk(t *testing.T) {
+	longtest.Only(t, "it fills a real disk")
 	const size, messages = 64 << 10, 40
 	onSmallDisk(t, 100, func(t *testing.T, s *system, _ string) {
 		forgotten := []string{"a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l"}
@@ -61,6 +64,31 @@ func TestForgottenSessionsGiveSpaceBackOnADisk(t *testing.T) {
 		for _, id := range forgotten {
 			require.Greater(t, s.queueOf(id).Queued, messages, "%s keeps its share", id)
 		}
+	})
+}
+
+// ring is a bridge that delivers nothing, with a ring buffer that is larger than the disk.
+type ring struct{}
+
+func (ring) Name() string           { return "ring" }
+func (ring) Bind(*shoal.BridgeHost) {}
+
+func (ring) Run(ctx context.Context, h *shoal.BridgeHost) error {
+	_, err := h.Subscribe(ctx, shoal.BridgeSubscription{Filters: []string{"t"}, RingBytes: 1 << 30})
+	if err == nil {
+		<-ctx.Done()
+	}
+	return err
+}
+
+func TestRingBufferNeverFillsTheDisk(t *testing.T) {
+	longtest.Only(t, "it writes four times the size of a real disk")
+	const size, messages = 64 << 10, 6400
+	onSmallDisk(t, 100, func(t *testing.T, s *system, _ string) {
+		b := s.broker(1)
+		require.NoError(t, b.AddBridge(ring{}))
+		require.Equal(t, messages, s.offer("t", messages, size), "no publisher is refused")
+		require.Greater(t, b.Bridges()[0].QueuedBytes, 30<<20)
 	})
 }
 

@@ -15,6 +15,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/clustertest"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/storage/disk"
 )
 
@@ -36,7 +37,7 @@ func (s *system) offer(topic string, n, size int) int {
 	for i := range n {
 		m := shoal.Message{TopicName: topic, QoS: 1, Payload: payload(i, size)}
 		if err := s.broker(1).Publish(s.t.Context(), m); err != nil {
-			require.ErrorContains(s.t, err, "no room")
+			require.ErrorContains(s.t, err, "no space")
 			return i
 		}
 		time.Sleep(20 * time.Millisecond) // the nodes report their full queues
@@ -57,6 +58,7 @@ func (s *system) queueOf(id string) shoal.ClientDetail {
 }
 
 func TestRenamedSubscriptionStopsNobody(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	var name atomic.Pointer[string]
 	var handled atomic.Int32
 	options := func() []shoal.Option {
@@ -89,6 +91,7 @@ func TestRenamedSubscriptionStopsNobody(t *testing.T) {
 }
 
 func TestSubscriptionOfOneNodeKeepsItsBackpressure(t *testing.T) {
+	longtest.Only(t, "it simulates a cluster for a long time")
 	synctest.Test(t, func(t *testing.T) {
 		s := &system{t: t, cluster: clustertest.New(t, 3, clustertest.WithDisk(),
 			clustertest.WithBroker(func(node int) []shoal.Option {
@@ -116,6 +119,7 @@ func withLittleSpace(t *testing.T, options []shoal.Option, test func(*testing.T,
 	t.Run("single", func(t *testing.T) { alone(t, with(limited[1:]...), test) })
 	t.Run("three nodes", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
+			longtest.Cluster(t)
 			all := clustertest.WithBroker(func(int) []shoal.Option { return limited })
 			test(t, &system{t: t, cluster: clustertest.New(t, 3, clustertest.WithDisk(), all)})
 		})
@@ -134,6 +138,7 @@ func nodesSharing(t *testing.T, store *clustertest.SharedStorage, options ...sho
 	all := clustertest.WithBroker(func(int) []shoal.Option {
 		return append([]shoal.Option{shoal.WithAnonymous()}, options...)
 	})
+	longtest.Cluster(t)
 	return &system{t: t, cluster: clustertest.New(t, 3, clustertest.WithSharedStorage(store), all)}
 }
 
@@ -148,6 +153,7 @@ func (s *system) forget(sessions int) {
 }
 
 func TestForgottenSessionsGiveSpaceBack(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	const messages = space / block / 17 // an equal share is a sixteenth
 	options := []shoal.Option{shoal.WithSubscription("job", []string{"jobs"}, hang)}
 	withLittleSpace(t, options, func(t *testing.T, s *system) {
@@ -170,6 +176,7 @@ func TestForgottenSessionsGiveSpaceBack(t *testing.T) {
 }
 
 func TestSpaceIsTakenFromTheClientThatLeftFirst(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	options := []shoal.Option{
 		shoal.WithRefuseWhenFull("client:protected", "client:other"),
 		shoal.WithBacklogWindow(15), // so that the nodes count each message at once
@@ -240,6 +247,7 @@ func TestRestartOnAFilledDiskCutsNoQueueShort(t *testing.T) {
 }
 
 func TestRestoredBroadcastsFitIntoTheBacklog(t *testing.T) {
+	longtest.Only(t, "it simulates a cluster for a long time")
 	const devices, messages = 100, 40
 	limit := shoal.WithBacklogLimit(1 << 20)
 	var backup bytes.Buffer
@@ -275,6 +283,7 @@ func TestRestoredBroadcastsFitIntoTheBacklog(t *testing.T) {
 }
 
 func TestLimitsForClientsOnly(t *testing.T) {
+	longtest.SingleIfQuick(t)
 	everywhere(t, with(
 		shoal.WithLimits(shoal.Limits{QueuedMessages: 10, ClientQueuesOnly: true}),
 		shoal.WithSubscription("job", []string{"t"}, hang),

@@ -15,6 +15,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/clustertest"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/storage/disk"
@@ -96,6 +97,7 @@ func startCluster(t *testing.T, options func() []shoal.Option, more ...clusterte
 	all := clustertest.WithBroker(func(int) []shoal.Option {
 		return append(slices.Clone(options()), shoal.WithAnonymous())
 	})
+	longtest.Cluster(t)
 	return &system{t: t, cluster: clustertest.New(t, 3, append(more, all)...)}
 }
 

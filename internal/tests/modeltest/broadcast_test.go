@@ -1,7 +1,7 @@
 package modeltest_test
 
 // drawBroadcasts lets the clients stay away while much happens, so that their messages are still in
-// the list of broadcasts. With a window of 1, each message is a broadcast, and 16 fill the list.
+// the fan-out log. With a window of 1, each message is a broadcast, and 16 fill the list.
 func (g *generator) drawBroadcasts() {
 	g.script[0].Window = 1
 	g.script[0].Protect = false // such sessions never sleep, like the members of groups

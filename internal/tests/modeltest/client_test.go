@@ -190,8 +190,8 @@ func publisherFor(client string) string { return client[:strings.Index(client, "
 // longExpiry is a Session Expiry Interval that outlasts each script.
 const longExpiry = 3600
 
-// connOf returns the connection of a step's client. A client that is away resumes its session. The
-// result is nil if the client is banned.
+// connOf returns the connection of a step's client. A client that is offline resumes its session.
+// The result is nil if the client is banned.
 func (r *run) connOf(s step) *conn {
 	if r.conns[s.Client] == nil {
 		r.connect(step{Client: s.Client, Node: s.Node, Expiry: longExpiry})

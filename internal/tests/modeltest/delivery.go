@@ -170,6 +170,9 @@ func (m *Model) gotPublish(s *session, p *packets.Publish) error {
 	if g := d.group; g != nil && (g.holder == nil || g.holder.state != done) {
 		g.holder = d
 	}
+	if m.options.DropsOldest && d.dropped { // it was on its way, so the drop was of a later one
+		m.dropOldest(s, d.msg.TopicName, d.qos)
+	}
 	d.optional = false
 	d.state = sent
 	d.changed = m.now

@@ -58,7 +58,8 @@ func generate(setUp string, seed uint64) script {
 	}
 	first := &g.script[0]
 	first.Codes = first.Protect && seed%2 == 0
-	first.Tell = first.Queue > 0 && !first.Protect && seed%3 > 0
+	first.Oldest = first.Queue > 0 && !first.Protect && seed%4 == 1
+	first.Tell = first.Queue > 0 && !first.Protect && !first.Oldest && seed%3 > 0
 	return g.script
 }
 
@@ -128,7 +129,7 @@ func (g *generator) addChangeOfRights(client string) {
 	g.add(g.connect(client))
 }
 
-// addSome adds a few of the steps whose order matters for the rights of a client.
+// addSome adds a few of the steps whose order matters for the permissions of a client.
 func (g *generator) addSome(client string) {
 	for range g.IntN(5) {
 		switch n := g.IntN(12); {
@@ -164,7 +165,7 @@ func (g *generator) addAbsence() {
 	g.add(step{Do: oneOf(g, "stop", "failover", "isolate", "pause"), Node: g.IntN(3)})
 }
 
-// addReturn lets the program and a client try the node that is away, until it is back.
+// addReturn lets the program and a client try the node that is offline, until it is back.
 func (g *generator) addReturn(client string) {
 	if g.now("program", 2) {
 		g.add(g.program(client))

@@ -19,8 +19,8 @@ func (x member) isIn(filter string) bool {
 	return x.session != nil && x.conn == x.on && x.subscriptions[filter] != nil
 }
 
-// noteActiveMembers updates Model.active. It knows of none during a fault, with rights that may be
-// withdrawn, or with queues that may be full.
+// noteActiveMembers updates Model.active. It knows of none during a fault, with permissions that
+// may be withdrawn, or with queues that may be full.
 func (m *Model) noteActiveMembers() {
 	o := m.options
 	if !o.Sticky || o.Users || o.QueuedMessages > 0 || m.IsRecovering() {

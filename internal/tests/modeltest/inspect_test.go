@@ -10,7 +10,7 @@ import (
 	"github.com/shoalmq/shoal"
 )
 
-// inspect looks at an absent client.
+// inspect looks at an offline client.
 func (r *run) inspect(s step) {
 	r.heal()
 	r.waitUntil(r.model.NextFaultAt)
@@ -50,7 +50,7 @@ func (r *run) inspect(s step) {
 	r.settle()
 	r.sleep(time.Second)
 	ended := int(r.countedDrops()[shoal.DropSessionEnded] - before[shoal.DropSessionEnded])
-	// The list may have more for a client than its queue has room for.
+	// The list may have more for a client than its queue has space for.
 	if ended < listed-expiring || ended > listed && r.options.QueuedMessages == 0 {
 		r.check(fmt.Errorf("%s had %d messages, and its end has dropped %d", s.Client, listed, ended))
 	}

@@ -48,8 +48,8 @@ func (r *run) handleRefusal(e event) bool {
 // maxAttempts is how often a client tries a node that is coming back.
 const maxAttempts = 20
 
-// knock lets a client try the node that is away. With the step "heal", that node comes back while the
-// client keeps trying. With the step "knock" it stays away, and must refuse the client.
+// knock lets a client try the node that is offline. With the step "heal", that node comes back
+// while the client keeps trying. With the step "knock" it stays away, and must refuse the client.
 func (r *run) knock(s step) {
 	if c := r.conns[s.Client]; c != nil {
 		r.doConnected(c, step{Do: "close"})

@@ -2,6 +2,7 @@ package modeltest
 
 import (
 	"errors"
+	"time"
 
 	"github.com/shoalmq/shoal/packets"
 )
@@ -22,16 +23,31 @@ const (
 // judge nothing further.
 var ErrUnknowable = errors.New("the model cannot follow the broker any further")
 
+// moveTime is how long after a CONNACK the session's former node may still take it for its own.
+const moveTime = 5 * time.Millisecond
+
+// noteDrop records a drop of QoS 1 or 2. The former node of a session keeps queueing until it knows
+// that the move has succeeded. If its queue is full, it counts a drop, although the new node has
+// had the message too. So a drop in that moment may or may not be a loss.
+func (m *Model) noteDrop(s *session) {
+	if s.conn != nil && m.now.Sub(s.conn.since) < moveTime {
+		s.hasDoubtfulLoss = true
+	} else {
+		s.loss = untold
+	}
+}
+
 // judgeLoss judges the Session Present of a session that still exists or may exist. It reports
 // whether the CONNACK tells of a loss.
 func (m *Model) judgeLoss(s *session, p *packets.Connect, ack *packets.ConnAck) (bool, error) {
 	// A crash may lose the report of a drop, or the record that the client has been told.
-	mayHaveLoss := s.loss != noLoss || m.options.TellsLoss && s.crashed
+	mayHaveLoss := s.loss != noLoss || s.hasDoubtfulLoss || m.options.TellsLoss && s.crashed
 	switch {
 	case p.ProtocolVersion == packets.V31:
 	case ack.SessionPresent && s.loss != noLoss:
 		return false, errors.New("session present: it has lost a message")
 	case ack.SessionPresent || !mayHaveLoss:
+		s.hasDoubtfulLoss = false
 		return false, nil
 	case m.mayHaveExpired(s):
 		return false, ErrUnknowable
@@ -71,7 +87,7 @@ func (m *Model) MayRepeat(client string, id uint16) bool {
 // CheckKick judges the end of a connection with Quota exceeded. The model cannot tell which of the
 // client's last packets the broker has read, so the result is never nil.
 func (m *Model) CheckKick(client string) error {
-	if s := m.sessions[client]; s == nil || s.loss == noLoss {
+	if s := m.sessions[client]; s == nil || s.loss == noLoss && !s.hasDoubtfulLoss {
 		return errors.New("needless disconnect: " + client + " has lost nothing")
 	}
 	return ErrUnknowable

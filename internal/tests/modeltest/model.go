@@ -21,13 +21,14 @@ type Options struct {
 	QueuedMessages   int  // the limit of each queue, if it is small
 	Lists            bool // each message for an absent client is a broadcast
 	TellsLoss        bool // a full queue has the default policy, and not one that drops in silence
+	DropsOldest      bool // a full queue has shoal.QueueDropOldest
 	// Protected has the names of shoal.WithRefuseWhenFull. "group:x:y" is the group y of the tenant x.
 	Protected []string
 }
 
 // Model is what a broker must know of its clients. It does no I/O, and reads no clock.
 type Model struct {
-	// Gaps counts the differences that were accepted, by their names in docs/guarantees.md.
+	// Gaps counts the differences that were accepted, by their names in docs/gaps.md.
 	Gaps map[string]int
 
 	options  Options
@@ -125,7 +126,7 @@ func (m *Model) Advance(now time.Time) {
 }
 
 // NextStepAt returns when a client may do something again. Before that, the model could not tell
-// whether a will or a message of QoS 0 is routed before or after it.
+// whether a will or a QoS 0 message is routed before or after it.
 func (m *Model) NextStepAt() time.Time {
 	at := m.routedAt
 	for _, s := range m.sessions {
@@ -166,7 +167,7 @@ type Fault struct {
 	ClockBehind bool
 }
 
-// Fail records a fault that begins now.
+// Fail records a fault that starts now.
 func (m *Model) Fail(f Fault) {
 	m.stableAt = f.Recovered
 	m.groupsFail(f)

@@ -26,12 +26,13 @@ func TestMain(m *testing.M) {
 	leaktest.Main(m)
 }
 
-// TestScripts runs the scripts that have shown a fault. The long tests run each in all set-ups.
+// TestScripts runs the scripts that have shown a fault. The quick test runs some of them, and
+// the long one runs each in all set-ups.
 func TestScripts(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	require.NoError(t, err)
 	require.NotEmpty(t, files)
-	for _, file := range files {
+	for _, file := range longtest.Some(t, 16, files) {
 		t.Run(strings.TrimSuffix(filepath.Base(file), ".txt"), func(t *testing.T) {
 			text, err := os.ReadFile(file)
 			require.NoError(t, err)
@@ -46,7 +47,7 @@ func TestScripts(t *testing.T) {
 
 // TestSeeds runs the first seeds in each set-up, or the one that MODEL_SEED names.
 func TestSeeds(t *testing.T) {
-	first, count := uint64(1), longtest.Or[uint64](t, 2, 30)
+	first, count := uint64(1), longtest.Or[uint64](t, 1, 30)
 	if text := os.Getenv("MODEL_SEED"); text != "" {
 		var err error
 		first, err = strconv.ParseUint(text, 10, 64)
@@ -62,6 +63,7 @@ func TestSeeds(t *testing.T) {
 
 // TestFixedSeeds runs the seeds that have shown a fault for which there is no short script.
 func TestFixedSeeds(t *testing.T) {
+	longtest.Only(t, "each seed takes a second")
 	trySeed(t, "cluster", 1798849963355561) // two runs of a node have the same incarnation
 	trySeed(t, "single", 1798849963356108)  // of two equal messages, the first one expires
 	trySeed(t, "single", 1799042986025335)  // a message expires while Send waits for room
@@ -69,7 +71,8 @@ func TestFixedSeeds(t *testing.T) {
 
 // TestStreamSeeds runs the first seeds whose scripts are about a stream.
 func TestStreamSeeds(t *testing.T) {
-	for setUp, count := range map[string]int{"single": 12, "cluster": 1, "shared": 1} {
+	for setUp, count := range longtest.Or(t, map[string]int{"single": 3},
+		map[string]int{"single": 12, "cluster": 1, "shared": 1}) {
 		for seed := uint64(1); count > 0; seed++ {
 			if themeOf(seed) == "streams" {
 				trySeed(t, setUp, seed)
@@ -153,7 +156,7 @@ func report(t *testing.T, s script, o outcome) {
 		t.Errorf("%v\n\nThe script:\n%v\nThe packets:\n%s", o.difference, s, strings.Join(o.trace, "\n"))
 	}
 	var manual string
-	for _, page := range []string{"guarantees.md", "access.md"} {
+	for _, page := range []string{"gaps.md", "access.md"} {
 		text, err := os.ReadFile("../../../docs/" + page)
 		require.NoError(t, err)
 		manual += string(text)

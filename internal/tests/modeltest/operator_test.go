@@ -111,7 +111,7 @@ func (r *run) changeRules(s step) {
 }
 
 // setRights tells the model of a change that has returned. What has arrived before is judged by the
-// earlier rights. A client on a node that is cut off then asks for more messages.
+// earlier permissions. A client on a node that is cut off then asks for more messages.
 func (r *run) setRights(client string, rights modeltest.Rights) {
 	r.read()
 	r.model.SetRights(client, rights)
@@ -158,8 +158,8 @@ func (r *run) disconnectBy(client string, change func() error) {
 	r.awaitEnd(c)
 }
 
-// program lets the host program publish. With Away it does so on the node that is away, which must
-// refuse the message unless it is starting.
+// program lets the host program publish. With Away it does so on the node that is offline, which
+// must refuse the message unless it is starting.
 func (r *run) program(s step) {
 	r.waitUntil(r.model.WillsDoneAt)
 	node := r.system.serving(s.Node)

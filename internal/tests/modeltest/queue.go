@@ -43,8 +43,8 @@ func (m *Model) protection(s *session) (may, certain bool) {
 	return false, false
 }
 
-// noteEmptyQueues records that clients with room have had all their messages. The optional ones that
-// have not come are then in no queue.
+// noteEmptyQueues records that clients with space have had all their messages. The optional ones
+// that have not come are then in no queue.
 func (m *Model) noteEmptyQueues() {
 	settled := m.now.Add(-instant)
 	for _, s := range m.sessions {
@@ -223,7 +223,7 @@ func (m *Model) queuesFail() {
 	}
 }
 
-// Inspected judges the number of messages that an operator sees in the queue of an absent client.
+// Inspected judges the number of messages that an operator sees in the queue of an offline client.
 // It must have all that are certain, as far as the limit of the queue allows.
 func (m *Model) Inspected(client string, listed int) error {
 	s := m.sessions[client]

@@ -25,7 +25,7 @@ func protectedIn(setUp step) []string {
 	return []string{"client:a", "client:e", "group:x", "client:x:a", "group:x:x"}
 }
 
-// reportTime is how long the other nodes may take to learn that a queue is full, or has room.
+// reportTime is how long the other nodes may take to learn that a queue is full, or has space.
 const reportTime = 250 * time.Millisecond
 
 // offer is ask for a new PUBLISH, and reports whether it was accepted. The model learns of the

@@ -11,7 +11,7 @@ import (
 // Rights are what the operator denies one client.
 type Rights struct {
 	// Denied is a TopicFilter that the client may not read, or "". Without Options.FilterOnDelivery
-	// it is one level and "#", and no subscription begins with a wildcard. So it denies all or none
+	// it is one level and "#", and no subscription starts with a wildcard. So it denies all or none
 	// of the topics of a subscription.
 	Denied string
 	// Partly leaves SparedTopic out of Denied. The subscriptions that match it are still suspended.
@@ -37,10 +37,10 @@ func (m *Model) tenantOf(client string) string {
 	return tenant
 }
 
-// Rights returns the present rights of a client.
+// Rights returns the present permissions of a client.
 func (m *Model) Rights(client string) Rights { return m.rights[client] }
 
-// SetRights records a change of rights.
+// SetRights records a change of permissions.
 func (m *Model) SetRights(client string, r Rights) {
 	m.rights[client] = r
 	if s := m.sessions[client]; s != nil {
@@ -50,7 +50,7 @@ func (m *Model) SetRights(client string, r Rights) {
 }
 
 // BeginChange records that an operator is changing the rules for a client. Until SetRights, the
-// broker may drop what the next rights deny, and send what either allow.
+// broker may drop what the next permissions deny, and send what either allow.
 func (m *Model) BeginChange(client string, next Rights) {
 	was := m.rights[client]
 	m.SetRights(client, next)
@@ -62,7 +62,7 @@ func (m *Model) BeginChange(client string, next Rights) {
 }
 
 // BeginBan records that an operator is banning a client, or lifting its ban. A delayed will that
-// becomes due during a ban is dropped, also if the ban itself ends the session.
+// becomes due during a ban is dropped, even if the ban itself ends the session.
 func (m *Model) BeginBan(client string, isBanned bool) {
 	if m.banned == nil {
 		m.banned = make(map[string]bool)
@@ -96,7 +96,7 @@ func (m *Model) refuses(client string, sub *subscription) bool {
 	return first == denied
 }
 
-// excuseDenied lets the broker drop the denied messages of connected clients. An absent client
+// excuseDenied lets the broker drop the denied messages of connected clients. An offline client
 // keeps them, because the right may be back when it returns. A group keeps them for its other
 // members.
 func (m *Model) excuseDenied() {
@@ -119,8 +119,8 @@ func (m *Model) excuseDenied() {
 	}
 }
 
-// withheldFail records a crash. It may have come before the broker has removed the messages that
-// it took for a session while it checked its rights.
+// withheldFail records a crash. It may have come before the broker has removed the messages that it
+// took for a session while it checked its permissions.
 func (m *Model) withheldFail(s *session) {
 	const gap = "suspension-after-crash"
 	for _, msg := range s.withheld {
@@ -153,7 +153,7 @@ func (m *Model) Dropped(client, topic string, qos packets.QoS) error {
 		return errors.New("drop at a protected queue: " + client)
 	}
 	if m.options.TellsLoss && qos > 0 {
-		s.loss = untold
+		m.noteDrop(s)
 	}
 	waiting := len(s.withheld)
 	for _, g := range m.shared {
@@ -169,6 +169,10 @@ func (m *Model) Dropped(client, topic string, qos packets.QoS) error {
 	isNew := s.conn != nil && m.now.Sub(s.conn.since) < instant // the count may be for the session before
 	if waiting <= m.options.QueuedMessages && !s.crashed && !isNew {
 		return errors.New("needless drop: the queue of " + client + " has room")
+	}
+	if m.options.DropsOldest {
+		m.dropOldest(s, topic, qos)
+		return nil
 	}
 	// The count does not say whether it is for the last message or for a retained one. After a
 	// crash, the model has several copies of a retained message, of which the broker sends one. Nor
@@ -195,9 +199,29 @@ func (m *Model) Dropped(client, topic string, qos packets.QoS) error {
 	return nil
 }
 
+// dropOldest takes a counted drop for that of the first message that the client must still get. So
+// a broker that drops a later one misses that. The drop may be for a message that the client need
+// not get anyway. Retained messages have no order, and the broker may or may not take one in doubt
+// for sent.
+func (m *Model) dropOldest(s *session, topic string, qos packets.QoS) {
+	var first *delivery
+	for _, d := range s.deliveries {
+		maybeUnsent := d.state == queued || d.state == sent && d.inDoubt
+		switch {
+		case !maybeUnsent || d.dropped || d.msg.TopicName != topic || d.qos != qos:
+		case d.retainedFor != "" || first == nil && d.inDoubt,
+			first != nil && (d.msg == first.msg || d.msg.isWill):
+			d.optional = true
+		case first == nil && !d.optional && !m.mayBeExpired(d.msg):
+			d.dropped, d.optional = true, true
+			first = d
+		}
+	}
+}
+
 // moveDropsBefore reports whether counted drops explain messages that got has overtaken. Dropped
 // takes a drop for that of the last message. But a session may take only the oldest broadcasts, and
-// have room again for later ones.
+// have space again for later ones.
 func (m *Model) moveDropsBefore(s *session, got *delivery) (moved bool) {
 	at := slices.Index(s.deliveries, got)
 	for _, missing := range s.deliveries[:at] {

@@ -166,7 +166,7 @@ func (m *Model) Unsubscribed(client, filter string) {
 	}
 	delete(s.subscriptions, filter)
 	for _, d := range s.deliveries {
-		// The next check of rights drops a waiting QoS 0 message that no subscription covers.
+		// The next check of permissions drops a waiting QoS 0 message that no subscription covers.
 		mayGo := d.retainedFor == filter || d.qos == 0 && !d.msg.isDirect && !s.isSubscribedTo(d.msg)
 		d.optional = d.optional || mayGo && d.state == queued // section 3.10.4
 	}
@@ -181,8 +181,8 @@ func (s *session) isSubscribedTo(msg *message) bool {
 	return false
 }
 
-// Published records a message that the program has published for a tenant, by a call that has begun
-// now and returned at a later time.
+// Published records a message that the program has published for a tenant, by a call that has
+// started now and returned at a later time.
 func (m *Model) Published(tenant string, p *packets.Publish, returned time.Time) {
 	m.route(&message{Publish: *p, tenant: tenant, at: span{m.now, later(returned, m.soon().latest)}})
 }

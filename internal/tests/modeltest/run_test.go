@@ -65,14 +65,14 @@ func play(t *testing.T, s script) (o outcome) {
 			Cluster: setUp.Do != "single", PerSubscription: setUp.PerSubscription, QueueQoS0: setUp.QueueQoS0,
 			Users: setUp.Users, FilterOnDelivery: setUp.Filter, QueuedMessages: setUp.Queue,
 			Sticky: setUp.Strategy == int(shoal.SharedSticky), Protected: protectedIn(setUp),
-			TellsLoss: setUp.Tell, Lists: setUp.Window == 1,
+			TellsLoss: setUp.Tell, DropsOldest: setUp.Oldest, Lists: setUp.Window == 1,
 		}
 		r := &run{
 			t: t, latency: millis(setUp.Latency), options: options, codes: setUp.Codes, model: modeltest.New(options),
 			unreleased: make(map[exchange]*packets.Publish), passwords: make(map[string]string),
 			conns: make(map[string]*conn), inbox: inbox{arrived: make(chan struct{}, 1)}, began: time.Now(),
 		}
-		r.inbox.dropsFirst = setUp.Tell
+		r.inbox.dropsFirst = setUp.Tell || setUp.Oldest
 		r.system = startSystem(t, setUp, dropCounter{&r.inbox}, func(int) []shoal.Option { return nil })
 		r.started = time.Now()
 		defer func() {
@@ -238,7 +238,7 @@ var faults = map[string]struct{ crash, hitsAll bool }{
 	"restore":     {crash: true, hitsAll: true}, // an empty system gets a backup
 }
 
-// heal brings back the node that is away, since the guarantees hold for one fault at a time.
+// heal brings back the node that is offline, since the guarantees hold for one fault at a time.
 func (r *run) heal() {
 	r.waitUntil(r.model.NextFaultAt)
 	r.cutOff = nil

@@ -111,7 +111,7 @@ func (s script) String() string {
 	return text.String()
 }
 
-// parseScript reads what String has written. It skips lines that begin with #.
+// parseScript reads what String has written. It skips lines that start with #.
 func parseScript(text string) (s script, err error) {
 	for i, line := range strings.Split(text, "\n") {
 		words := strings.Fields(line)

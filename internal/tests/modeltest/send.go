@@ -35,8 +35,8 @@ func (m *Model) mayBeHalfFull(s *session) bool {
 	return m.options.QueuedMessages > 0 && m.mostQueued(s) >= m.options.QueuedMessages/2
 }
 
-// SentTo judges a call of Send that has begun now, and returned at a later time. tenant is the one
-// whose prefix the topic has had.
+// SentTo judges a call of Send that has started now, and returned at a later time. tenant is the
+// one whose prefix the topic has had.
 func (m *Model) SentTo(client, tenant string, p *packets.Publish, result SendResult, returned time.Time) error {
 	msg := &message{Publish: *p, tenant: tenant, isDirect: true, at: span{m.now, later(returned, m.soon().latest)}}
 	s := m.sessions[client]

@@ -26,9 +26,10 @@ type session struct {
 	published     *message        // the last one of its client
 	withheld      []*message      // those that it has not got for lack of the right
 	// crashed is set once the broker has crashed. It may then repeat a PUBREL.
-	crashed bool
-	loss    loss
-	emptyAt time.Time // when its queue was last known to be empty
+	crashed         bool
+	loss            loss
+	hasDoubtfulLoss bool      // see noteDrop
+	emptyAt         time.Time // when its queue was last known to be empty
 	// completedAgain counts the exchanges of QoS 2 whose ends a crash may have lost.
 	completedAgain int
 	releasedAgain  []time.Time // when the broker has repeated the PUBREL of such an exchange
@@ -46,7 +47,7 @@ type connection struct {
 	pubRels []uint16 // the PUBRECs that the broker has not answered yet
 	aliases map[uint16]string
 	// open has the identifiers of the PUBLISH and PUBREL packets whose exchanges are not complete.
-	// It is true for those that began with a PUBLISH on this connection.
+	// It is true for those that started with a PUBLISH on this connection.
 	open map[uint16]bool
 }
 

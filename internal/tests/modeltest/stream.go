@@ -7,8 +7,9 @@ import (
 	"time"
 )
 
-// Stream is the model of one stream, as docs/streams.md describes it. It keeps each message for
-// ever, and notes from when on the broker may have removed it. A Reader judges what one reader gets.
+// Stream is the model of one stream, as docs/streams.md describes it. It keeps each message
+// forever, and notes from when on the broker may have removed it. A Reader judges what one reader
+// gets.
 type Stream struct {
 	histories map[string]*history // by tenant
 	// kept is what the stream keeps at least.

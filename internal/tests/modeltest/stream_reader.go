@@ -15,7 +15,7 @@ type Reader struct {
 	stream  *Stream
 	history *history
 	name    string
-	// A handler is told of no gap, and the model does not know when it begins anew on some node.
+	// A handler is told of no gap, and the model does not know when it starts anew on some node.
 	isHandler bool
 
 	filter string // "" without a subscription
@@ -59,7 +59,7 @@ func (s *Stream) NewHandler(tenant string) *Reader {
 	return r
 }
 
-// Connect begins a connection, which has a Maximum Packet Size if it is small.
+// Connect starts a connection, which has a Maximum Packet Size if it is small.
 func (r *Reader) Connect(isSmall bool) {
 	r.isConnected = true
 	r.wasSmall = r.wasSmall || isSmall
@@ -77,8 +77,8 @@ func (r *Reader) IsSubscribed() bool { return r.filter != "" }
 // Unsubscribe ends the subscription.
 func (r *Reader) Unsubscribe() { r.filter = "" }
 
-// Subscribe begins a subscription, and returns its START. The start is latest, last for the last five
-// messages, position for those after the last acknowledged one, or "" for all.
+// Subscribe starts a subscription, and returns its START. The start is latest, last for the last
+// five messages, position for those after the last acknowledged one, or "" for all.
 func (r *Reader) Subscribe(filter, start string, now time.Time) (level string) {
 	messages := r.history.messages
 	r.filter = filter
@@ -141,8 +141,8 @@ func (r *Reader) SetDenied(filters ...string) {
 // SetWaits says whether the reader lacks the right to read history. It then gets and loses nothing.
 func (r *Reader) SetWaits(waits bool) { r.waits = waits }
 
-// noteDenied notes the messages that the broker may pass over now. Rights are decided when a message
-// leaves, so a reader that is away loses nothing by them.
+// noteDenied notes the messages that the broker may pass over now. Permissions are decided when a
+// message leaves, so a reader that is offline loses nothing by them.
 func (r *Reader) noteDenied() {
 	if !r.isConnected || !r.IsSubscribed() {
 		return

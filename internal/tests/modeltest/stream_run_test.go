@@ -51,7 +51,7 @@ type startedNode struct {
 	streams  *streams.Streams
 }
 
-// lastEnd is when the last run has ended. Each run begins later, because the process remembers the
+// lastEnd is when the last run has ended. Each run starts later, because the process remembers the
 // greatest position, and would otherwise not take its positions from the clock.
 var lastEnd time.Time
 
@@ -381,7 +381,7 @@ func (r *streamRun) changeRights(rd *reader, node int, denied string) {
 	rd.model.SetWaits(denied == historyRight)
 }
 
-// heal brings back the node that is away, since the guarantees hold for one fault at a time.
+// heal brings back the node that is offline, since the guarantees hold for one fault at a time.
 func (r *streamRun) heal() {
 	r.check(r.system.heal())
 	r.noteNodes()

@@ -89,6 +89,9 @@ func brokerOptions(t *testing.T, setUp step, drops shoal.DropObserver) (opts []s
 	if setUp.Queue > 0 && !setUp.Tell {
 		limits.WhenFull = shoal.QueueDropNewest
 	}
+	if setUp.Queue > 0 && setUp.Oldest {
+		limits.WhenFull = shoal.QueueDropOldest
+	}
 	if setUp.Codes {
 		opts = append(opts, shoal.WithRefusalCodes())
 	}

@@ -26,9 +26,9 @@ var withoutRow = map[string]string{
 	"they give a message to the broker": `shoal.Broker.Publish shoal.Broker.PublishBatch shoal.BridgeHost.Publish
 		shoal.BridgeHost.PublishAsync shoal.BridgeHost.PublishEvent shoal.BridgeHost.KeepEvent
 		shoal.BridgeHost.SetAside shoal.BridgeHost.SetAsideIncoming`,
-	"they look at a message, and nothing waits for them": `shoal.Broker.Retained
+	"they look at a message, and nothing waits for them": `shoal.Broker.Retained shoal.BridgeHost.Retained
 		shoal.PublishInterceptor.InterceptPublish shoal.WillInterceptor.InterceptWill
-		oteltrace.Hook.InterceptPublish rules.Engine.Tester admin.RuleEngine.Tester
+		oteltrace.Hook.InterceptPublish rules.Engine.Tester admin.RuleEngine.Tester shoal.WithUserProperties
 		document.Concerned document.OfMessage document.OfPublished document.OfSubscribed`,
 	"they have a broker, and take no messages": `shoal.New shoal.BrokerOf shoal.Service.Run admin.NewCollector
 		builtin.Users.Attach delayed.Publisher.Run presence.Tracker.Run streams.Delete tenants.Manager.Run`,

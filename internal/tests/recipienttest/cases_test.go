@@ -44,8 +44,8 @@ func losesRight(user string, filterOnDelivery bool) testCase {
 	}
 }
 
-// losesRightWhileFull denies a consumer that is away and full the topic t/1. The consumer must then
-// hold up no message for that topic, and get none when it returns.
+// losesRightWhileFull denies a consumer that is offline and full the topic t/1. The consumer must
+// then hold up no message for that topic, and get none when it returns.
 var losesRightWhileFull testCase = func(t *testing.T, r *recipient) {
 	for _, filterOnDelivery := range []bool{false, true} {
 		s := start(t, r, settings{tenant: "acme", filterOnDelivery: filterOnDelivery, limits: fewMessages})

@@ -145,7 +145,7 @@ var protectedGroup = &recipient{
 	},
 }
 
-// send gives a message of QoS 1 to a client, and waits for a second.
+// send gives a QoS 1 message to a client, and waits for a second.
 func (s *scene) send(clientID, topic, payload string) error {
 	ctx, cancel := context.WithTimeout(s.t.Context(), time.Second)
 	defer cancel()
@@ -424,7 +424,10 @@ func addBridge(s *scene, filters []string) error {
 
 var bridged = &recipient{
 	name: "a bridge", session: "$shoal/bridge/sink",
-	api: []string{"shoal.Bridge.Bind", "shoal.Bridge.Run", "shoal.BridgeHost.Subscribe", "shoal.BridgeHost.Forward"},
+	api: []string{
+		"shoal.Bridge.Bind", "shoal.Bridge.Run", "shoal.BridgeHost.Forward",
+		"shoal.BridgeHost.Subscribe", "shoal.BridgeHost.SubscribeQueues", // the first calls the second
+	},
 	options: func(s *scene, n *node) []shoal.Option {
 		return []shoal.Option{shoal.WithBridge(&sink{s, "sink", n.ownFilters()})}
 	},

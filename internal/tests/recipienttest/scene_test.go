@@ -141,8 +141,7 @@ func start(t *testing.T, r *recipient, cfg settings) *scene {
 // awaitPrograms lets the programs of the nodes start. The race detector needs synctest.Wait to know
 // that what they have written may be read.
 func awaitPrograms() {
-	time.Sleep(time.Second)
-	synctest.Wait()
+	synctest.Sleep(time.Second)
 }
 
 func (s *scene) startSingle() {
@@ -166,7 +165,7 @@ func (s *scene) startSingle() {
 }
 
 // restart starts a node again with other settings. In a cluster, it calls meanwhile while the node
-// is away, with another node as the entry.
+// is offline, with another node as the entry.
 func (s *scene) restart(i int, cfg settings, meanwhile func()) {
 	s.detach()
 	s.settings = cfg
@@ -348,7 +347,7 @@ func (s *scene) giveIn(tenant, topic string, n int) (accepted []string) {
 }
 
 // take gets a message for the program. It blocks while the consumer hangs, and returns false for a
-// message that is to be set aside.
+// message that is to be dead-lettered.
 func (s *scene) take(ctx context.Context, m *shoal.Message) (keep bool, err error) {
 	s.mu.Lock()
 	gate := s.gate
@@ -368,7 +367,7 @@ func (s *scene) take(ctx context.Context, m *shoal.Message) (keep bool, err erro
 	return !s.setsAside, nil
 }
 
-// handle is take for a function that sets a message aside by its error.
+// handle is take for a function that dead-letters a message by its error.
 func (s *scene) handle(ctx context.Context, m shoal.Message) error {
 	keep, err := s.take(ctx, &m)
 	if err == nil && !keep {

@@ -194,7 +194,7 @@ var streamFillsBacklog testCase = func(t *testing.T, r *recipient) {
 	s.works()
 }
 
-// gapNotice begins the payload of the notice of a gap, which sorts after the names of messages.
+// gapNotice starts the payload of the notice of a gap, which sorts after the names of messages.
 const gapNotice = `{"stream":"kept"`
 
 // toldOfGap lets the stream remove messages before the reader takes them.

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/assert"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 )
 
@@ -105,6 +106,9 @@ func TestRecipients(t *testing.T) {
 			t.Run(r.name+"/"+string(name), func(t *testing.T) {
 				switch c := r.cells[name].(type) {
 				case testCase:
+					if name == rollTakenBack && r != bridged {
+						longtest.Only(t, "it rolls a cluster twice")
+					}
 					synctest.Test(t, func(t *testing.T) { c(t, r) })
 				case cannotApply:
 					assert.Regexp(t, `^[A-Z].* .* .*\.$`, string(c), "say in a sentence why no case can apply")

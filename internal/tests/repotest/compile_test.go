@@ -15,12 +15,14 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/testcache"
 )
 
 // A package that uses Shoal must not compile Shoal's generic types again; see partsOf in broker.go.
 // The package of this test mentions each exported type, and calls each function and method.
 func TestUsersCompileLittle(t *testing.T) {
+	longtest.Only(t, "it compiles a user of each public package")
 	const mostFunctions = 150
 	for _, dir := range []string{
 		"", "/cluster", "/cluster/clustertest", "/admin", "/streams", "/storage/disk",

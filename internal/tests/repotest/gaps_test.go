@@ -12,7 +12,8 @@ import (
 )
 
 // gapNames returns the names of the known gaps, and checks that each gap has a name of its own. A
-// gap is an item or a row in the section "Known gaps" of a page.
+// gap is an item or a row in the section "Known gaps" of a page, or anywhere on the page with that
+// title.
 func gapNames(t *testing.T) map[string]bool {
 	t.Helper()
 	names := make(map[string]bool)
@@ -23,7 +24,10 @@ func gapNames(t *testing.T) map[string]bool {
 		if start == nil {
 			continue
 		}
-		section, _, _ := strings.Cut(text[start[1]:], "\n## ")
+		section := text[start[1]:]
+		if start[0] > 0 {
+			section, _, _ = strings.Cut(section, "\n## ")
+		}
 		for _, m := range entry.FindAllStringSubmatch(section, -1) {
 			name := m[1] + m[2]
 			require.NotEmpty(t, name, "%s: this gap has no name: %s", page, m[0])

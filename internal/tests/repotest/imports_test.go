@@ -8,7 +8,6 @@ import (
 	"go/build"
 	"io"
 	"io/fs"
-	"path"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -107,57 +106,20 @@ var allowedRows = map[row][]row{
 	},
 }
 
-// brokerRows are the packages below internal of which the broker consists, from the bottom to the
-// top. Each may import only those in lower rows, and the other packages below internal, which
-// import none of these.
-var brokerRows = [][]string{
-	{"kv"},
-	{"spool", "lease", "admission", "sys", "membership"},
-	{"tenancy", "listeners", "checks", "sessionkv"},
-	{"retain", "rights", "listlimit"},
-	{"routes", "mirror", "trace", "fullqueue", "keeper"},
-	{"ownqueue"},
-	{"health", "backlog", "reserved"},
-	{"limits", "drops", "backpressure"},
-	{"access"},
-	{"sweeps"},
-	{"bans"},
-	{"engine"},
-	{"tables", "inproc", "broadcasts", "positions"},
-	{"deadletters", "clockwatch", "stream"},
-	{"forward", "replication", "inspect"},
-	{"backup", "consumers"},
-	{"services", "bridges"},
-	{"wiring"},
-	{"node", "mosquittodb"},
-}
-
-// brokerRow returns the index of a package in brokerRows, or -1.
-func brokerRow(name string) int {
-	return slices.IndexFunc(brokerRows, func(row []string) bool {
-		return slices.Contains(row, path.Base(name))
-	})
-}
-
-// wings are the folders of internal. Each may import only itself and those before it.
-var wings = []string{
+// layers are the folders of internal. Each may import only itself and those before it.
+var layers = []string{
 	"base", "state", "transport", "store", "broker", "migrate", "operate", "node", "server",
 	"testkit", "tests", "dev",
 }
 
-// wingOf returns the index of a package in wings, or -1.
-func wingOf(name string) int {
+// layerOf returns the index of a package in layers, or -1.
+func layerOf(name string) int {
 	rest, ok := strings.CutPrefix(name, "internal/")
-	wing, _, _ := strings.Cut(rest, "/")
+	layer, _, _ := strings.Cut(rest, "/")
 	if ok {
-		return slices.Index(wings, wing)
+		return slices.Index(layers, layer)
 	}
 	return -1
-}
-
-// isBelow reports whether one package below internal may be imported by another.
-func isBelow(name, importer string) bool {
-	return brokerRow(name) < 0 || brokerRow(name) < brokerRow(importer)
 }
 
 // driverOf is the driver that a package of rowDriver is part of: the cluster is one, each
@@ -174,8 +136,7 @@ func driverOf(name string) string {
 var parts = []string{
 	"auth/acl", "auth/password", "auth/source", "auth/sqlsource", "auth/internal/userfile",
 	"auth/internal/sqlpool", "auth/internal/userlimits", "auth/internal/watch",
-	"bridge/document", "bridge/internal/deadletter", "bridge/internal/delivery",
-	"bridge/internal/expression", "bridge/internal/inbound",
+	"bridge/document", "bridge/internal/delivery", "bridge/internal/expression",
 }
 
 // kindOf is what a driver is for: auth, bridge, …
@@ -199,20 +160,17 @@ func mayImportDriver(name, other string) bool {
 		other) && kindOf(name) == kindOf(other)
 }
 
-// sharesLimiter reports whether an import is one by which two drivers reach the broker's limiter of
-// tenants. A public interface for that would have many names, and no other user.
-func sharesLimiter(name, other string) bool {
-	return other == "internal/broker/tenancy" &&
-		slices.Contains([]string{
-			"tenants", "hook/delayed", "internal/operate/inventory", "internal/broker/streamname",
-		}, name)
-}
-
-// readsOwnSessions reports whether an import is one by which package streams reaches the sessions
-// that have its messages. The root cannot do that for it, or every program would link the streams.
-func readsOwnSessions(name, other string) bool {
-	return name == "streams" &&
-		slices.Contains([]string{"engine", "inproc", "stream", "consumers", "positions"}, path.Base(other))
+// driverMayUse reports whether a driver may import a package below internal. Of the broker itself
+// it may use only what no public interface offers, because that would have many names and no other
+// user.
+func driverMayUse(name, other string) bool {
+	switch other {
+	case "internal/broker/access", "internal/broker/limits", "internal/operate/inventory",
+		"internal/operate/adminapi", "internal/migrate/boltfile":
+		return true
+	}
+	// The root cannot reach the sessions of the streams for it, or every program would link them.
+	return name == "streams" || layerOf(other) < slices.Index(layers, "broker")
 }
 
 // violations says what is wrong with the imports of the module's packages.
@@ -236,12 +194,9 @@ func violations(packages map[string]*listed) (wrong []string) {
 			case !slices.Contains(allowedRows[r], rowOf(q.name())):
 				wrong = append(wrong, fmt.Sprintf("%s (%s) imports %s (%s)", p.ImportPath, r, path,
 					rowOf(q.name())))
-			case wingOf(p.name()) >= 0 && wingOf(q.name()) > wingOf(p.name()):
-				wrong = append(wrong, fmt.Sprintf("%s imports %s, which is in a later wing", p.ImportPath, path))
-			case sharesLimiter(p.name(), q.name()), readsOwnSessions(p.name(), q.name()):
-			case r == rowInternal && rowOf(q.name()) == rowInternal && !isBelow(q.name(), p.name()):
-				wrong = append(wrong, fmt.Sprintf("%s imports %s, which is not in a lower row of brokerRows", p.ImportPath, path))
-			case r == rowDriver && rowOf(q.name()) == rowInternal && brokerRow(q.name()) >= 0:
+			case layerOf(p.name()) >= 0 && layerOf(q.name()) > layerOf(p.name()):
+				wrong = append(wrong, fmt.Sprintf("%s imports %s, which is in a later layer", p.ImportPath, path))
+			case r == rowDriver && rowOf(q.name()) == rowInternal && !driverMayUse(p.name(), q.name()):
 				wrong = append(wrong, fmt.Sprintf("%s imports %s, a part of the broker", p.ImportPath, path))
 			case r == rowDriver && rowOf(q.name()) == rowDriver &&
 				!mayImportDriver(p.name(), q.name()):
@@ -402,11 +357,9 @@ func TestImportTableSeesViolations(t *testing.T) {
 		},
 		{"the node imports the engine", imports{"internal/node": {"internal/broker/engine"}, "internal/broker/engine": nil}, 0},
 		{"the engine imports the node", imports{"internal/broker/engine": {"internal/node"}, "internal/node": nil}, 1},
-		{"two packages of one row", imports{"internal/broker/routes": {"internal/broker/mirror"}, "internal/broker/mirror": nil}, 1},
-		{"a helper imports the broker", imports{"internal/x": {"internal/store/kv"}, "internal/store/kv": nil}, 1},
-		{"a driver imports the broker", imports{"storage/disk": {"internal/store/kv"}, "internal/store/kv": nil}, 1},
+		{"a driver imports the broker", imports{"storage/disk": {"internal/broker/engine"}, "internal/broker/engine": nil}, 1},
 		{"the root imports the program", imports{"": {"internal/server/program"}, "internal/server/program": nil}, 1},
-		{"a wing imports a later one", imports{"internal/base/x": {"internal/state/y"}, "internal/state/y": nil}, 1},
+		{"a layer imports a later one", imports{"internal/base/x": {"internal/state/y"}, "internal/state/y": nil}, 1},
 		{"a package of no row", imports{"util": nil}, 1},
 	} {
 		t.Run(tc.name, func(t *testing.T) {

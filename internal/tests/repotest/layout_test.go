@@ -58,3 +58,12 @@ func TestOnlyTestsThatAreAloneMeasureTheirProcess(t *testing.T) {
 		return err
 	}))
 }
+
+// Users copy the examples into modules of their own, from which Go refuses an import of internal.
+func TestExamplesImportNothingInternal(t *testing.T) {
+	imports := goList(t, "-f", `{{$p := .ImportPath}}{{range .Imports}}{{$p}}:{{.}} {{end}}`, "./examples/...")
+	require.Contains(t, imports, module+"/examples/cluster:"+module+"/admin")
+	for _, pair := range imports {
+		require.NotContains(t, pair, "/internal/")
+	}
+}

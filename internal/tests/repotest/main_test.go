@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// TestMain runs the tests in the top folder of the repository, where all their paths begin.
+// TestMain runs the tests in the top folder of the repository, where all their paths start.
 func TestMain(m *testing.M) {
 	if err := os.Chdir("../../.."); err != nil {
 		log.Fatal(err)

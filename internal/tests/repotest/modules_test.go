@@ -53,6 +53,15 @@ func TestLinkedModules(t *testing.T) {
 		"if the change is meant, run UPDATE=1 go test ./internal/tests/repotest")
 }
 
+// The test of a client must not compile a store, a cluster or a library of assertions.
+func TestShoaltestLinksOnlyTheRoot(t *testing.T) {
+	const notStandard = "{{if not .Standard}}{{.ImportPath}}{{end}}"
+	ofRoot := goList(t, "-deps", "-f", notStandard, ".")
+	more := slices.DeleteFunc(goList(t, "-deps", "-f", notStandard, "./shoaltest"),
+		func(path string) bool { return slices.Contains(ofRoot, path) })
+	require.ElementsMatch(t, []string{module + "/shoaltest", module + "/storage/memory"}, more)
+}
+
 // A library of pebble refuses each new release of Go until it is raised. The pages that say so must
 // name the release that it refuses today, and both remedies. The image and the workflows use the
 // newest release that it accepts.

@@ -17,18 +17,27 @@ import (
 	"github.com/shoalmq/shoal"
 )
 
-// The Go code of the README is a whole example, word for word, so it compiles and its test runs.
+// The Go code of the README is in the examples, word for word, so it compiles and its test runs.
+// A block that starts with a package clause is a whole file, because readers save it as one.
 func TestReadmePrograms(t *testing.T) {
-	readme := manual(t)["README.md"]
-	files, err := filepath.Glob("examples/quickstart/*.go")
-	require.NoError(t, err)
-	require.Len(t, files, strings.Count(readme, "```go\n"))
-	for _, file := range files {
+	files := []string{
+		"examples/minimal/main.go", "examples/quickstart/main.go", "examples/quickstart/main_test.go",
+	}
+	block := regexp.MustCompile("(?s)```go\n(.*?)```")
+	blocks := block.FindAllStringSubmatch(manual(t)["README.md"], -1)
+	require.Len(t, blocks, len(files))
+	indentation := regexp.MustCompile(`(?m)^\t+`)
+	for i, file := range files {
 		source, err := os.ReadFile(file)
 		require.NoError(t, err)
 		_, code, found := strings.Cut(string(source), "package main\n")
 		require.True(t, found, file)
-		require.Contains(t, readme, "```go\npackage main\n"+code+"```", file)
+		if printed, whole := strings.CutPrefix(blocks[i][1], "package main\n"); whole {
+			require.Equal(t, code, printed, file)
+			continue
+		}
+		require.Contains(t, indentation.ReplaceAllString(code, ""),
+			indentation.ReplaceAllString(blocks[i][1], ""), file)
 	}
 }
 
@@ -37,7 +46,7 @@ func TestDocsLinkToFiles(t *testing.T) {
 	pages, err := filepath.Glob("docs/*.md")
 	require.NoError(t, err)
 	link := regexp.MustCompile(`\]\(([^)#]+)\)`)
-	for _, page := range append(pages, "README.md", "CHANGELOG.md", figuresPage) {
+	for _, page := range append(pages, "README.md", "CHANGELOG.md", loadToolPage) {
 		text, err := os.ReadFile(page)
 		require.NoError(t, err)
 		for _, m := range link.FindAllStringSubmatch(string(text), -1) {
@@ -195,7 +204,7 @@ func manual(t *testing.T) map[string]string {
 	paths, err := filepath.Glob("docs/*.md")
 	require.NoError(t, err)
 	pages := make(map[string]string)
-	for _, path := range append(paths, "README.md", "CHANGELOG.md", figuresPage) {
+	for _, path := range append(paths, "README.md", "CHANGELOG.md", loadToolPage) {
 		text, err := os.ReadFile(path)
 		require.NoError(t, err)
 		pages[path] = string(text)
@@ -219,4 +228,4 @@ func TestArchitectureNamesFiles(t *testing.T) {
 	}
 }
 
-const figuresPage = "internal/dev/loadtest/README.md"
+const loadToolPage = "internal/dev/loadtest/README.md"

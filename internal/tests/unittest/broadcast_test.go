@@ -9,19 +9,19 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/shoalmq/shoal/internal/state/broadcast"
+	"github.com/shoalmq/shoal/internal/state/fanout"
 	"github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/topics"
 )
 
 // broadcastOf returns b with a number, and with a message whose ID has the number message.
-func broadcastOf(number, message uint64, b broadcast.Broadcast) *broadcast.Broadcast {
+func broadcastOf(number, message uint64, b fanout.Broadcast) *fanout.Broadcast {
 	b.Number = number
 	b.Msg = &session.Message{ID: session.ID{Origin: 1, Number: message}, TopicName: "all"}
 	return &b
 }
 
-func missedMessages(l *broadcast.List, r broadcast.Reader) (messages []uint64) {
+func missedMessages(l *fanout.Log, r fanout.Reader) (messages []uint64) {
 	r.Filters = append(r.Filters, "all", "#")
 	r.Through = cmp.Or(r.Through, math.MaxUint64)
 	for _, b := range l.Missed(&r) {
@@ -33,18 +33,18 @@ func missedMessages(l *broadcast.List, r broadcast.Reader) (messages []uint64) {
 // Node f fails at the index 10, and s at 20. Each node has stored the messages 1 and 2 for its own
 // sessions, except that f has not got 2.
 func TestSessionTakesTheBroadcastsOfEachNodeThatItHasHad(t *testing.T) {
-	var f, s, last broadcast.List
-	f.Add(broadcastOf(7, 1, broadcast.Broadcast{Index: 5}))
-	for _, l := range []*broadcast.List{&s, &last} {
-		l.Add(broadcastOf(2, 1, broadcast.Broadcast{Index: 5}))
+	var f, s, last fanout.Log
+	f.Add(broadcastOf(7, 1, fanout.Broadcast{Index: 5}))
+	for _, l := range []*fanout.Log{&s, &last} {
+		l.Add(broadcastOf(2, 1, fanout.Broadcast{Index: 5}))
 		l.Inherit(&f, 10)
-		l.Add(broadcastOf(8, 2, broadcast.Broadcast{Index: 5})) // its sender has not known of the failure
-		l.Add(broadcastOf(9, 3, broadcast.Broadcast{Index: 10}))
+		l.Add(broadcastOf(8, 2, fanout.Broadcast{Index: 5})) // its sender has not known of the failure
+		l.Add(broadcastOf(9, 3, fanout.Broadcast{Index: 10}))
 	}
-	s.Add(broadcastOf(10, 2, broadcast.Broadcast{Index: 10, ReroutedAt: 10, SentAt: 5}))
-	s.Add(broadcastOf(11, 4, broadcast.Broadcast{Index: 10}))
+	s.Add(broadcastOf(10, 2, fanout.Broadcast{Index: 10, ReroutedAt: 10, SentAt: 5}))
+	s.Add(broadcastOf(11, 4, fanout.Broadcast{Index: 10}))
 	last.Inherit(&s, 20)
-	last.Add(broadcastOf(12, 5, broadcast.Broadcast{Index: 20}))
+	last.Add(broadcastOf(12, 5, fanout.Broadcast{Index: 20}))
 	require.Equal(t, 5, last.Len())
 
 	for name, c := range map[string]struct {
@@ -60,20 +60,20 @@ func TestSessionTakesTheBroadcastsOfEachNodeThatItHasHad(t *testing.T) {
 		"it has woken on s":     {11, []uint64{10, 20}, []uint64{5}},
 		"from a node with none": {1, []uint64{15}, []uint64{5}},
 	} {
-		r := broadcast.Reader{Position: c.position, Queued: c.position, Failovers: c.failovers}
+		r := fanout.Reader{Position: c.position, Queued: c.position, Failovers: c.failovers}
 		require.Equal(t, c.want, missedMessages(&last, r), name)
 	}
 }
 
 func TestSessionGetsOneCopyOfABroadcast(t *testing.T) {
-	var l broadcast.List
-	l.Add(broadcastOf(2, 1, broadcast.Broadcast{Key: broadcast.Key{FailedAt: 10}}))
-	l.Add(broadcastOf(3, 1, broadcast.Broadcast{Index: 10, ReroutedAt: 10}))
-	l.Add(broadcastOf(4, 2, broadcast.Broadcast{
+	var l fanout.Log
+	l.Add(broadcastOf(2, 1, fanout.Broadcast{Key: fanout.Key{FailedAt: 10}}))
+	l.Add(broadcastOf(3, 1, fanout.Broadcast{Index: 10, ReroutedAt: 10}))
+	l.Add(broadcastOf(4, 2, fanout.Broadcast{
 		Index: 10, Repeats: session.ID{Origin: 1, Number: 1}, Except: []string{"has had it"},
 	}))
 	missed := func(id string, position, queued uint64) []uint64 {
-		return missedMessages(&l, broadcast.Reader{
+		return missedMessages(&l, fanout.Reader{
 			ClientID: id, Position: position, Queued: queued, Failovers: []uint64{10},
 		})
 	}
@@ -87,10 +87,10 @@ func TestListFindsTheTopicsOfEachFilter(t *testing.T) {
 	names := []string{"a", "a/", "a/b", "a/b/c", "a-b", "ab", "/a", "$a/b", "b/b"}
 	filters := append([]string{"#", "+", "a/#", "a/+", "+/b", "/#", "a/b/#", "$a/#", "+/+/c"}, names...)
 	random := rand.New(rand.NewPCG(1, 2))
-	var l broadcast.List
-	var all []*broadcast.Broadcast
+	var l fanout.Log
+	var all []*fanout.Broadcast
 	for number := range uint64(300) {
-		b := broadcastOf(2+number, number, broadcast.Broadcast{})
+		b := broadcastOf(2+number, number, fanout.Broadcast{})
 		b.Msg.TopicName = names[random.IntN(len(names))]
 		l.Add(b)
 		l.Add(b)
@@ -103,13 +103,13 @@ func TestListFindsTheTopicsOfEachFilter(t *testing.T) {
 		require.Equal(t, len(all), l.Len())
 		position := 1 + random.Uint64N(number+1)
 		for _, filter := range filters {
-			var want []*broadcast.Broadcast
+			var want []*fanout.Broadcast
 			for _, b := range all {
 				if b.Number > position && topics.Match(filter, b.Msg.TopicName) {
 					want = append(want, b)
 				}
 			}
-			r := broadcast.Reader{
+			r := fanout.Reader{
 				Filters: []string{filter}, Position: position, Queued: position, Through: math.MaxUint64,
 			}
 			require.Equal(t, want, l.Missed(&r), filter)
@@ -120,21 +120,21 @@ func TestListFindsTheTopicsOfEachFilter(t *testing.T) {
 func TestPagesOfAListHaveTheMessagesOfTheWholeInTheirOrder(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	for range 200 {
-		var l broadcast.List
+		var l fanout.Log
 		for n := uint64(2); n < 40; n++ {
-			var b broadcast.Broadcast
+			var b fanout.Broadcast
 			message := n
 			switch random.IntN(40) {
 			case 0:
 				b.Repeats = session.ID{Origin: 1, Number: n - 1}
 			case 1:
-				b = broadcast.Broadcast{Index: 10, ReroutedAt: 10, SentAt: 5}
+				b = fanout.Broadcast{Index: 10, ReroutedAt: 10, SentAt: 5}
 				message = n - random.Uint64N(3)
 			}
 			b.Index = 10
 			l.Add(broadcastOf(n, message, b))
 		}
-		r := broadcast.Reader{Position: broadcast.First, Failovers: []uint64{10}}
+		r := fanout.Reader{Position: fanout.First, Failovers: []uint64{10}}
 		whole := missedMessages(&l, r)
 		var paged []uint64
 		for ; r.Position < 40; r.Position, r.Queued = r.Through, r.Through {

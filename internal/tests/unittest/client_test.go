@@ -14,7 +14,7 @@ import (
 	"github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/internal/transport/client"
-	"github.com/shoalmq/shoal/internal/transport/pipe"
+	"github.com/shoalmq/shoal/internal/transport/wire"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -32,7 +32,7 @@ func servedWith(t *testing.T, c *client.Client, ack *packets.ConnAck, keepAlive 
 	subs ...packets.Subscription,
 ) (*mqtttest.Client, func() error) {
 	t.Helper()
-	near, far := pipe.New("test")
+	near, far := wire.Pipe("test")
 	broker := mqtttest.New(t, far, packets.V5)
 	broker.Manual = true
 	broker.Timeout = time.Minute
@@ -155,7 +155,7 @@ func TestRefusalEndsTheConnectionAfterEarlierAnswers(t *testing.T) {
 	})
 }
 
-// sendTogether sends n messages of QoS 1 in one write.
+// sendTogether sends n QoS 1 messages in one write.
 func sendTogether(t *testing.T, broker *mqtttest.Client, n uint16) {
 	t.Helper()
 	var all []byte
@@ -211,7 +211,7 @@ func TestSilentBroker(t *testing.T) {
 func TestRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := client.New(client.Config{Version: packets.V5})
-		near, far := pipe.New("test")
+		near, far := wire.Pipe("test")
 		broker := mqtttest.New(t, far, packets.V5)
 		ended := make(chan error, 1)
 		go func(nc net.Conn) {

@@ -22,7 +22,7 @@ func nextPublish(t *testing.T, broker *mqtttest.Client) *packets.Publish {
 	return p
 }
 
-// QoS 1 and 2 share one window, and a message of QoS 2 keeps its place until the PUBCOMP.
+// QoS 1 and 2 share one window, and a QoS 2 message keeps its place until the PUBCOMP.
 func TestMessagesInFlight(t *testing.T) {
 	for name, test := range map[string]struct{ stated, configured, want uint16 }{
 		"default":                 {want: 16},
@@ -86,7 +86,7 @@ func TestIdentifierInUse(t *testing.T) {
 }
 
 // A waiting message that the broker does not support must not cost an open exchange its packet
-// identifier. The broker would keep that identifier for ever, and get the message twice.
+// identifier. The broker would keep that identifier forever, and get the message twice.
 func TestOpenExchangeBesideAnUnsupportedMessage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := client.New(client.Config{Version: packets.V5})

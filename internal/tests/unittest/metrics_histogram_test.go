@@ -7,7 +7,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/metrics"
 )
 
-// BenchmarkTiming measures what the histograms cost a message of QoS 1 that is acknowledged and
+// BenchmarkTiming measures what the histograms cost a QoS 1 message that is acknowledged and
 // delivered, on a connection with a message every microsecond, and on one where each is timed.
 func BenchmarkTiming(b *testing.B) {
 	for name, gap := range map[string]time.Duration{"busy": time.Microsecond, "quiet": time.Second} {

@@ -56,6 +56,16 @@ func TestCheckSeesDifferences(t *testing.T) {
 	require.Error(t, reshape.Check[struct{ n word }, struct{ n string }]())
 }
 
+func TestUnexportedFieldsAtTheEndAreLeftOut(t *testing.T) {
+	type longer struct {
+		N   uint8
+		own bool
+	}
+	require.NoError(t, reshape.Check[inner, longer]())
+	require.Equal(t, longer{N: 1}, reshape.To[longer](inner{1}))
+	require.Equal(t, inner{1}, reshape.To[inner](longer{N: 1, own: true}))
+}
+
 func TestListIsCopied(t *testing.T) {
 	type named struct {
 		Word word

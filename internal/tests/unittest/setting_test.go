@@ -19,3 +19,12 @@ func TestOnlyTheFormatGetsTheNamesOfTheProgram(t *testing.T) {
 	require.Equal(t, "-members and Dir of {Join}",
 		setting.Sprintf(slog.New(flags{slog.DiscardHandler}), format, "{Join}"))
 }
+
+func TestEditDistance(t *testing.T) {
+	for pair, want := range map[[2]string]int{
+		{"", ""}: 0, {"a", ""}: 1, {"kitten", "sitting"}: 3, {"a/temp", "a/tmep"}: 2, {"ab", "xaby"}: 2,
+	} {
+		require.Equal(t, want, setting.EditDistance(pair[0], pair[1]), pair)
+		require.Equal(t, want, setting.EditDistance(pair[1], pair[0]), pair)
+	}
+}

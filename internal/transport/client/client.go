@@ -1,15 +1,14 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"net"
 	"sync"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/base/burst"
 	"github.com/shoalmq/shoal/internal/base/outbox"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/state/session"
@@ -29,11 +28,11 @@ type Config struct {
 	// Idle is called on that goroutine when Receive has had all messages that have arrived. It may
 	// be nil.
 	Idle func()
-	// ReceiveMaximum is how many messages of QoS 1 and 2 may wait for their acknowledgement. If the
+	// ReceiveMaximum is how many QoS 1 and 2 messages may wait for their acknowledgement. If the
 	// broker sends more, the client stops reading until these are accepted. Default 1,024.
 	ReceiveMaximum uint16
-	// InFlight is the maximum number of messages of QoS 1 and 2 that the client has sent and that
-	// are not complete. A lower Receive Maximum of the broker applies in any case. Default: that
+	// InFlight is the maximum number of QoS 1 and 2 messages that the client has sent and that are
+	// not complete. A lower Receive Maximum of the broker applies in any case. Default: that
 	// Receive Maximum, or safeInFlight if the broker states none.
 	InFlight uint16
 	// MaximumPacketSize is the largest packet taken from the broker. Default 64 MiB.
@@ -45,153 +44,61 @@ type Config struct {
 	Limited func(what string)
 	// Omitted is called for each subscription that such a limit prevents. It may be nil.
 	Omitted func(why string)
-	// QoS2 says that the client publishes with QoS 2; see releaseAll.
-	QoS2 bool
-	// BeforeSubscribe is called on each connection before the client subscribes. Messages cross
-	// meanwhile, and ctx ends with the connection. It may be nil.
-	BeforeSubscribe func(ctx context.Context)
+	// QoS2 says that the broker's session may be that of an earlier Client which has published with
+	// QoS 2, and ReleasesAll that this one may have used any packet identifier; see releaseEarlier.
+	QoS2, ReleasesAll bool
+	// Accepted is called on each connection after the CONNACK, and before the client subscribes.
+	// Messages cross meanwhile, and ctx ends with the connection. It may be nil.
+	Accepted func(ctx context.Context, isSessionPresent bool)
+	// Next returns the next message to send, or nil; see Client.Wake. It is called with the lock of
+	// the Client. If it is set, the bytes in flight follow the speed of the link, and Next must
+	// return only an urgent message while isFull is set.
+	Next func(isFull bool) *Publication
 }
 
 // Client is the state of a client, over its connections.
 type Client struct {
 	cfg  Config
 	pool outbox.Pool
+	wake chan struct{} // of the writer
 
-	mu    sync.Mutex
-	s     *session.Session
-	then  map[uint64]func(session.Why, packets.ReasonCode) // by number of the entry
-	code  packets.ReasonCode                               // of the answer that is being handled
-	ended []func()                                         // to be called without the lock
-	link  *link                                            // nil while there is no connection
+	mu sync.Mutex
+	outbound
+	ended []ending // to be called without the lock
+	link  *link    // nil while there is no connection
 
-	unconfirmed unconfirmed
-	// inSync says that the broker has no packet identifier from an earlier Client.
-	inSync bool
-	// withdrawn has packet identifiers of QoS 2 that the broker may hold; see releaseAll.
-	withdrawn []uint16
+	hasConnected bool
+	// unreleased has the packet identifiers of the broker's QoS 2 messages that wait for a PUBREL.
+	unreleased map[uint16]bool
 	// receiving counts the messages that Receive has and has not accepted; a new connection
 	// waits for them.
 	receiving int
-	idle      chan struct{} // closed when there are none, if somebody waits for that
+	idle      syncx.Broadcast // wakes those who wait until there are none
 }
-
-// unlimited bounds nothing: whoever calls Publish bounds what it has outstanding.
-const unlimited = 1 << 30
 
 // New returns a Client without a connection.
 func New(cfg Config) *Client {
-	if cfg.ReceiveMaximum == 0 {
-		cfg.ReceiveMaximum = 1024
-	}
-	if cfg.MaximumPacketSize == 0 {
-		cfg.MaximumPacketSize = 64 << 20
-	}
-	if cfg.WriteTimeout == 0 {
-		cfg.WriteTimeout = 30 * time.Second
-	}
-	c := &Client{cfg: cfg, then: make(map[uint64]func(session.Why, packets.ReasonCode))}
-	c.s = c.newSession()
-	c.unconfirmed.unsent = make(map[string]*session.Message)
-	c.unconfirmed.sent = make(map[string]sentMessage)
+	cfg.ReceiveMaximum = cmp.Or(cfg.ReceiveMaximum, 1024)
+	cfg.MaximumPacketSize = cmp.Or(cfg.MaximumPacketSize, 64<<20)
+	cfg.WriteTimeout = cmp.Or(cfg.WriteTimeout, 30*time.Second)
+	c := &Client{cfg: cfg, wake: make(chan struct{}, 1), unreleased: make(map[uint16]bool)}
+	c.open = make(map[uint16]*Publication)
+	c.isInSync = !cfg.QoS2
 	return c
 }
 
-func (c *Client) newSession() *session.Session {
-	return session.New(&session.Limits{
-		QueuedMessages: unlimited, QueuedBytes: unlimited, OutboxBytes: 256 << 10,
-	}, (*log)(c), nil)
-}
+// Wake has the writer write what is due. The caller must call it when Config.Next has a message
+// after it has returned nil.
+func (c *Client) Wake() { syncx.Notify(c.wake) }
 
-// log is the Client as the Log of its session.
-type log Client
-
-func (*log) Enqueued(*session.Entry)       {}
-func (*log) Sent(*session.Entry)           {}
-func (*log) PubRecReceived(*session.Entry) {}
-func (*log) Received(uint16)               {}
-func (*log) Completed(uint16)              {}
-
-// Ended notes that a message's exchange is over. The caller holds the lock.
-func (l *log) Ended(e *session.Entry, why session.Why) {
-	c := (*Client)(l)
-	if then := c.then[e.Seq]; then != nil {
-		delete(c.then, e.Seq)
-		if c.link != nil && e.Seq <= c.link.lastEarlier {
-			c.link.earlier--
-		}
-		code := c.code
-		c.ended = append(c.ended, func() { then(why, code) })
-	}
-}
-
-// unlock ends what lock has begun, calls what has ended meanwhile and has the writer write.
+// unlock releases c.mu, and tells the owners of the messages that have ended.
 func (c *Client) unlock() {
 	ended := c.ended
 	c.ended = nil
-	if l := c.link; l != nil && l.out.Len() > 0 {
-		l.wakeWriter()
-	}
 	c.mu.Unlock()
-	for _, fn := range ended {
-		fn()
+	for _, e := range ended {
+		e.owner.Ended(e.why, e.code)
 	}
-}
-
-// Publish queues a message of QoS 1 or 2, and sends it when there is a connection, again and
-// again, until the broker has answered. then is called with how that ended and the reason code
-// of the answer, and must not block. The QoS and RETAIN are lowered to what the broker supports.
-func (c *Client) Publish(m *session.Message, qos packets.QoS, retain bool,
-	then func(session.Why, packets.ReasonCode),
-) {
-	c.mu.Lock()
-	defer c.unlock()
-	if retain {
-		c.unconfirmed.forget(m.TopicName)
-	}
-	c.enqueue(publication{m, qos, retain, then})
-	if l := c.link; l != nil {
-		c.s.SendQueued(&l.out, time.Now().UnixNano())
-	}
-}
-
-// HasUnanswered reports whether a message of QoS 1 or 2 waits for its answer.
-func (c *Client) HasUnanswered() bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return len(c.then) > 0
-}
-
-// WithdrawFirst ends the first message that was sent and has no answer, with session.Removed. It
-// reports whether there was one. It must not be called while there is a connection.
-func (c *Client) WithdrawFirst() bool {
-	c.mu.Lock()
-	defer c.unlock()
-	found := false
-	withdrawn := c.s.Reserve(func(e *session.Entry) bool {
-		first := !found && e.State == session.Sent
-		found = found || first
-		return first
-	})
-	for i := range withdrawn {
-		e := &withdrawn[i]
-		if e.QoS == 2 {
-			c.withdrawn = append(c.withdrawn, e.PacketID)
-		}
-		c.s.RemoveReserved(e.Seq)
-	}
-	return found
-}
-
-// PublishQoS0 sends a message of QoS 0. It reports false if a message is lost, because there is no
-// connection or no room. A retained message waits in that case, until the next one for its topic
-// replaces it.
-func (c *Client) PublishQoS0(m *session.Message, retain bool) bool {
-	c.mu.Lock()
-	defer c.unlock()
-	if retain {
-		return c.publishRetained(m)
-	}
-	return c.link.hasRoom() && c.link.sendQoS0(m, false)
 }
 
 // link is one connection.
@@ -201,46 +108,54 @@ type link struct {
 	rd        *wire.Reader
 	wr        *wire.Writer
 	keepAlive time.Duration
-	heard     time.Time // guarded by c.mu
+	since     int64      // when it has ended an outage, in Unix nanoseconds; 0 for the first one
+	ready     chan error // of the answers to SUBSCRIBE
+	fail      context.CancelCauseFunc
 
-	maxQoS packets.QoS // the Maximum QoS of the broker
-	retain bool        // the broker supports retained messages
-	// downgraded has the messages that are sent with QoS 0 because of maxQoS, until they are
-	// written. Guarded by c.mu.
-	downgraded []publication
-	// earlier counts the messages of the session that were there before the connection and are not
-	// answered yet. lastEarlier is the number of the last one. Guarded by c.mu.
-	earlier     int
-	lastEarlier uint64
-	// repeated has the packet identifiers of the QoS 2 messages that an earlier connection has sent
-	// too, until their PUBREC. Guarded by c.mu.
-	repeated map[uint16]bool
-	// pings and pongs count the PINGREQs and the PINGRESPs. Guarded by c.mu.
-	pings, pongs uint64
+	// The limits of the broker.
+	maxQoS                           packets.QoS
+	canRetain                        bool
+	maxActive, maxPacket, maxAliases int
 
+	// bridgeMark is "" unless the broker reads the short form of session.AppendCompact.
+	bridgeMark string
+
+	// hasAnswers says that the reader has handled answers since it last called settle.
+	hasAnswers bool
+
+	// All other fields are guarded by c.mu.
+	heard   time.Time
+	out     outbox.Buffer
+	taken   int64 // the bytes that the writer has taken from out
+	aliases map[string]uint16
+	compact []packets.UserProperty // memory for one PUBLISH
+
+	window window
+	excess int64 // the bytes of urgent messages since the window became full
+	// isLimited says that the writer waits for an answer, and must be woken by one.
+	isLimited bool
+	active    int // the messages of QoS 1 and 2 in flight
+	// unconfirmed has the QoS 0 messages that are repeated unless a later packet is answered.
+	unconfirmed []*Publication
+	pings       []mark // of the PINGREQs without an answer
+	releasing   uint16 // the last packet identifier of releaseEarlier, or 0
+
+	acks []*ack // that are due, oldest first
 	// hasInput is set while the reader handles packets that have arrived together. Their
-	// acknowledgements share one write, which laterWake starts. Guarded by c.mu.
+	// acknowledgements share one write, which laterWake starts.
 	hasInput  bool
-	laterWake burst.Burst
+	laterWake outbox.Burst
 	// refusal is the first error of Config.Receive. No later message of QoS 1 or 2 is handed on,
-	// and the connection ends when the earlier ones are acknowledged. Guarded by c.mu.
+	// and the connection ends when the earlier ones are acknowledged.
 	refusal error
-
-	out   outbox.Buffer // guarded by c.mu
-	acks  []*ack        // that are due, oldest first; guarded by c.mu
-	wake  chan struct{}
-	ready chan error // of the answers to SUBSCRIBE
-	fail  context.CancelCauseFunc
 }
 
-// ack is an answer that is due.
-type ack struct {
-	id    uint16
-	qos   packets.QoS
-	ready bool
-}
+// position returns the number of bytes that were encoded for the connection.
+func (l *link) position() int64 { return l.taken + int64(l.out.Len()) }
 
-func (l *link) wakeWriter() { syncx.Notify(l.wake) }
+func (l *link) appendAck(t packets.Type, id uint16, code packets.ReasonCode) {
+	l.out.Commit(packets.AppendAck(l.out.Reserve(8), t, l.c.cfg.Version, id, code))
+}
 
 // RefusedError is why a connection came to nothing or ended: the broker said so.
 type RefusedError struct {
@@ -273,8 +188,8 @@ func (c *Client) Run(ctx context.Context, nc net.Conn, p *packets.Connect,
 	defer fail(nil)
 	l := &link{
 		c: c, nc: nc, rd: wire.NewReader(nc, &c.pool, c.cfg.MaximumPacketSize),
-		wr:   wire.NewWriter(nc, c.cfg.WriteTimeout),
-		wake: make(chan struct{}, 1), ready: make(chan error, 1), fail: fail, heard: time.Now(),
+		wr:    wire.NewWriter(nc, c.cfg.WriteTimeout),
+		ready: make(chan error, 1), fail: fail, heard: time.Now(),
 		keepAlive: time.Duration(p.KeepAlive) * time.Second,
 	}
 	l.out.Pool = &c.pool
@@ -290,8 +205,8 @@ func (c *Client) Run(ctx context.Context, nc net.Conn, p *packets.Connect,
 	var wg sync.WaitGroup
 	wg.Go(func() { l.write(ctx) })
 	wg.Go(func() { fail(l.read(ctx)) })
-	if c.cfg.BeforeSubscribe != nil {
-		c.cfg.BeforeSubscribe(ctx)
+	if c.cfg.Accepted != nil {
+		c.cfg.Accepted(ctx, ack.SessionPresent)
 	}
 	for _, part := range c.subscribable(subs, &ack.Properties) {
 		err = l.subscribe(ctx, part)
@@ -306,12 +221,7 @@ func (c *Client) Run(ctx context.Context, nc net.Conn, p *packets.Connect,
 	fail(err)
 	c.mu.Lock()
 	c.link = nil
-	c.s.Detach()
-	for _, m := range l.downgraded {
-		c.enqueue(m)
-	}
-	l.downgraded = nil
-	c.unconfirmed.connectionEnded()
+	l.suspend()
 	c.unlock()
 	if outer.Err() != nil && p.Will == nil {
 		l.leave()
@@ -324,36 +234,6 @@ func (c *Client) Run(ctx context.Context, nc net.Conn, p *packets.Connect,
 	return context.Cause(ctx)
 }
 
-// awaitReceived waits until what Receive has is accepted, or else it could overtake itself
-// when it is sent again.
-func (c *Client) awaitReceived(ctx context.Context) error {
-	c.mu.Lock()
-	if c.receiving == 0 {
-		c.mu.Unlock()
-		return nil
-	}
-	if c.idle == nil {
-		c.idle = make(chan struct{})
-	}
-	idle := c.idle
-	c.mu.Unlock()
-	select {
-	case <-idle:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
-
-// received ends what Receive has begun. The caller holds the lock.
-func (c *Client) received() {
-	c.receiving--
-	if c.receiving == 0 && c.idle != nil {
-		close(c.idle)
-		c.idle = nil
-	}
-}
-
 // leave says good-bye.
 func (l *link) leave() {
 	d := packets.Disconnect{}
@@ -363,25 +243,14 @@ func (l *link) leave() {
 	}
 }
 
-func (l *link) send(p packets.Packet) error {
-	b, err := p.Append(nil, l.c.cfg.Version)
-	if err != nil {
-		return err
-	}
-	l.c.mu.Lock()
-	defer l.c.mu.Unlock()
-	l.out.Append(b)
-	l.wakeWriter()
-	return nil
-}
-
 // connect sends CONNECT, reads the answer, and has the session go on.
 func (l *link) connect(ctx context.Context, p *packets.Connect) (*packets.ConnAck, error) {
 	b, err := p.Append(nil, l.c.cfg.Version)
 	if err != nil {
 		return nil, err
 	}
-	if err := l.nc.SetDeadline(time.Now().Add(l.c.cfg.WriteTimeout)); err != nil {
+	began := time.Now()
+	if err := l.nc.SetDeadline(began.Add(l.c.cfg.WriteTimeout)); err != nil {
 		return nil, err
 	}
 	if err := ctx.Err(); err != nil {
@@ -413,63 +282,39 @@ func (l *link) connect(ctx context.Context, p *packets.Connect) (*packets.ConnAc
 	if err := l.nc.SetDeadline(time.Time{}); err != nil {
 		return nil, err
 	}
-	c := l.c
-	c.mu.Lock()
-	defer c.unlock()
-	l.maxQoS = packets.QoS(ack.Properties.MaximumQoS.Or(2))
-	l.retain = ack.Properties.RetainAvailable.Or(1) == 1
-	c.link = l
-	c.inSync = c.inSync || !ack.SessionPresent
-	if !c.inSync && c.cfg.QoS2 && l.maxQoS == 2 {
-		l.releaseAll()
+	l.applyLimits(&ack.Properties)
+	if session.BridgeMark(ack.Properties.UserProperties) != "" {
+		l.bridgeMark = session.BridgeMark(p.Properties.UserProperties)
 	}
-	for _, id := range c.withdrawn {
-		l.out.Append(packets.AppendAck(nil, packets.TypePubRel, c.cfg.Version, id, packets.Success))
+	now := time.Now()
+	l.c.mu.Lock()
+	defer l.c.unlock()
+	if l.c.hasConnected {
+		l.since = now.UnixNano()
 	}
-	c.withdrawn = nil
-	c.resume(ack.SessionPresent, session.Conn{
-		Version: c.cfg.Version, ReceiveMaximum: c.window(&ack.Properties),
-		MaximumPacketSize: int(ack.Properties.MaximumPacketSize.Or(0)),
-		TopicAliasMaximum: min(ack.Properties.TopicAliasMaximum.Or(0), 64),
-	})
-	l.earlier = len(c.then)
-	l.lastEarlier = c.s.Last()
-	c.s.SendQueued(&l.out, time.Now().UnixNano())
-	l.sendAllUnsent()
+	l.c.hasConnected = true
+	l.c.link = l
+	l.window = newWindow(now.Sub(began), now)
+	l.resume(ack.SessionPresent)
+	l.fill()
+	l.c.Wake()
 	return &ack, nil
-}
-
-// releaseAll sends a PUBREL for each packet identifier. The session on the broker is that of an
-// earlier Client, whose process may have been killed between a PUBLISH and its PUBREL. The broker
-// would take a new message with that identifier for a duplicate, and acknowledge it without
-// delivering it [MQTT-4.3.3-10]. The caller holds c.mu.
-func (l *link) releaseAll() {
-	for id := range uint16(math.MaxUint16) {
-		l.out.Commit(packets.AppendAck(l.out.Reserve(8), packets.TypePubRel, l.c.cfg.Version, id+1,
-			packets.Success))
-	}
-}
-
-// freeID returns a packet identifier that no message has, or gets soon [MQTT-2.2.1-3].
-func (c *Client) freeID() uint16 {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	used := make(map[uint16]bool)
-	c.s.Entries(func(e *session.Entry) { used[e.PacketID] = true })
-	for {
-		number := c.s.Last() + 1
-		c.s.Skip(number)
-		if id := session.IDOf(number); !used[id] {
-			return id
-		}
-	}
 }
 
 // subscribe subscribes and waits for the answer.
 func (l *link) subscribe(ctx context.Context, subs []packets.Subscription) error {
-	if err := l.send(&packets.Subscribe{PacketID: l.c.freeID(), Subscriptions: subs}); err != nil {
+	c := l.c
+	c.mu.Lock()
+	p := packets.Subscribe{PacketID: c.freeID(1), Subscriptions: subs}
+	b, err := p.Append(nil, c.cfg.Version)
+	if err == nil {
+		l.out.Append(b)
+	}
+	c.mu.Unlock()
+	if err != nil {
 		return err
 	}
+	c.Wake()
 	select {
 	case err := <-l.ready:
 		return err

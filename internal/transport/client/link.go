@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"os"
 	"strings"
 	"time"
@@ -25,7 +24,7 @@ func (l *link) write(ctx context.Context) {
 	batch := new(outbox.Batch)
 	for {
 		select {
-		case <-l.wake:
+		case <-l.c.wake:
 		case <-tick:
 			if !l.ping() {
 				l.fail(errSilent)
@@ -45,15 +44,13 @@ func (l *link) write(ctx context.Context) {
 func (l *link) writeAll(batch *outbox.Batch) error {
 	for {
 		refusal := l.finalRefusal() // first, so that the batch has the last acknowledgements
-		downgraded, ok := l.take(batch)
-		if !ok {
+		if !l.take(batch) {
 			return refusal
 		}
 		if err := l.wr.WriteAll(batch); err != nil {
 			return err
 		}
 		batch.Release()
-		l.written(downgraded)
 		if refusal != nil {
 			return refusal
 		}
@@ -78,36 +75,50 @@ func (l *link) ping() bool {
 	c := l.c
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if time.Since(l.heard) > l.keepAlive*3/2+time.Second {
+	if time.Since(l.heard) > l.keepAlive*3/2+time.Second+l.window.uploadTime() {
 		return false
 	}
-	l.appendPing()
+	l.appendPing(time.Time{})
 	return true
 }
 
-// appendPing appends a PINGREQ. The caller holds c.mu.
-func (l *link) appendPing() {
-	l.pings++
+// appendPing appends a PINGREQ, whose answer adapts the window unless now is zero. The caller holds
+// c.mu.
+func (l *link) appendPing(now time.Time) {
 	l.out.Append([]byte{byte(packets.TypePingReq) << 4, 0})
+	l.pings = append(l.pings, l.window.mark(l.position(), now))
 }
 
-// take moves the packets in l.out to batch. If there are none, it first gets messages from the
-// session. downgraded is the number of messages of l.downgraded in batch.
-func (l *link) take(batch *outbox.Batch) (downgraded int, ok bool) {
+// take moves all packets that can be sent to batch, and reports whether there were any.
+func (l *link) take(batch *outbox.Batch) bool {
 	c := l.c
 	c.mu.Lock()
-	defer c.mu.Unlock()
+	defer c.unlock()
 	if c.link != l {
-		return 0, false
+		return false
 	}
+	l.fill()
 	if l.out.Len() == 0 {
-		c.s.SendQueued(&l.out, time.Now().UnixNano())
+		return false
 	}
-	if l.out.Len() == 0 {
-		return 0, false
-	}
+	l.taken = l.position()
 	l.out.TakeInto(batch)
-	return len(l.downgraded), true
+	return true
+}
+
+// settle tells the owners of the messages that were answered, and then wakes the writer. The reader
+// calls it once for all answers that have arrived together.
+func (l *link) settle() {
+	if !l.hasAnswers {
+		return
+	}
+	l.hasAnswers = false
+	l.c.mu.Lock()
+	hasWork := l.isLimited || l.out.Len() > 0
+	l.c.unlock()
+	if hasWork {
+		l.c.Wake()
+	}
 }
 
 // next waits for the next packet. body is valid until the next call.
@@ -118,6 +129,7 @@ func (l *link) next() (h packets.FixedHeader, body []byte, err error) {
 			return h, body, err
 		}
 		l.rd.Release()
+		l.settle()
 		l.c.mu.Lock()
 		l.hasInput = false
 		l.c.mu.Unlock()
@@ -157,14 +169,6 @@ func (l *link) read(ctx context.Context) error {
 	}
 }
 
-// isFull reports whether as many messages wait for their acknowledgement as the client takes. With
-// MQTT 3.1.1, the broker does not know that limit, so the client must stop reading.
-func (l *link) isFull() bool {
-	l.c.mu.Lock()
-	defer l.c.mu.Unlock()
-	return len(l.acks) >= int(l.c.cfg.ReceiveMaximum)
-}
-
 var errEnded = errors.New("the connection was ended")
 
 func (l *link) handle(h packets.FixedHeader, body []byte) error {
@@ -175,10 +179,15 @@ func (l *link) handle(h packets.FixedHeader, body []byte) error {
 		if err := p.Decode(h, body, v); err != nil {
 			return err
 		}
+		l.settle() // Config.Receive may wait for space that the answered messages take
 		l.received(p.Clone())
 		return nil
-	case packets.TypePingResp:
-		l.pingAnswered()
+	case packets.TypePubAck:
+		var p packets.PubAck
+		if err := p.Decode(h, body, v); err != nil {
+			return err
+		}
+		l.answered(h.Type, p.PacketID, p.ReasonCode)
 		return nil
 	}
 	p := packets.New(h.Type)
@@ -190,21 +199,21 @@ func (l *link) handle(h packets.FixedHeader, body []byte) error {
 	}
 	switch p := p.(type) {
 	case *packets.SubAck:
-		l.ready <- refusedSubscription(p)
+		select {
+		case l.ready <- refusedSubscription(p):
+		default: // there was no SUBSCRIBE
+		}
 	case *packets.Disconnect:
 		return &RefusedError{
 			p.ReasonCode, reasonOf(&p.Properties),
 			"the broker ends the connection",
 		}
-	case *packets.PubAck:
-		l.answered(p.ReasonCode, func() { l.c.s.PubAck(p.PacketID, p.ReasonCode) })
+	case *packets.PingResp:
+		l.answered(h.Type, 0, packets.Success)
 	case *packets.PubRec:
-		l.answered(p.ReasonCode, func() { l.pubRec(p.PacketID, p.ReasonCode) })
+		l.answered(h.Type, p.PacketID, p.ReasonCode)
 	case *packets.PubComp:
-		l.answered(p.ReasonCode, func() {
-			l.c.inSync = l.c.inSync || p.PacketID == math.MaxUint16 // the last one of releaseAll
-			l.c.s.PubComp(p.PacketID)
-		})
+		l.answered(h.Type, p.PacketID, p.ReasonCode)
 	case *packets.PubRel:
 		l.released(p.PacketID)
 	}
@@ -229,118 +238,4 @@ func refusedSubscription(p *packets.SubAck) error {
 		}
 	}
 	return nil
-}
-
-// answered calls fn, which handles an acknowledgement, and then sends further messages if the
-// session allows it.
-func (l *link) answered(code packets.ReasonCode, fn func()) {
-	c := l.c
-	c.mu.Lock()
-	defer c.unlock()
-	if c.link == l {
-		c.code = code
-		fn()
-		c.code = packets.Success
-		c.s.SendQueued(&l.out, time.Now().UnixNano())
-		l.sendAllUnsent()
-	}
-}
-
-// pubRec handles a PUBREC. EMQX answers the repetition of a message that it has accepted with
-// Packet Identifier in use, and still waits for the PUBREL. The caller holds c.mu.
-func (l *link) pubRec(id uint16, code packets.ReasonCode) {
-	if code == packets.PacketIdentifierInUse && l.repeated[id] {
-		code = packets.Success
-	}
-	delete(l.repeated, id)
-	l.c.s.PubRec(&l.out, id, code)
-}
-
-// released answers a PUBREL with a PUBCOMP [MQTT-4.3.3-11].
-func (l *link) released(id uint16) {
-	c := l.c
-	c.mu.Lock()
-	defer c.unlock()
-	code := packets.Success
-	known := c.s.Release(id)
-	if !known && c.cfg.Version >= packets.V5 {
-		code = packets.PacketIdentifierNotFound
-	}
-	l.out.Commit(packets.AppendAck(l.out.Reserve(8), packets.TypePubComp, c.cfg.Version, id, code))
-}
-
-// received passes a message from the broker to Config.Receive.
-func (l *link) received(p *packets.Publish) {
-	c := l.c
-	if p.QoS == 0 {
-		c.cfg.Receive(p, func(error) {})
-		return
-	}
-	a := &ack{id: p.PacketID, qos: p.QoS}
-	c.mu.Lock()
-	if l.refusal != nil {
-		c.mu.Unlock()
-		return
-	}
-	if p.QoS == 2 {
-		if _, duplicate := c.s.Pending(p.PacketID); duplicate { // [MQTT-4.3.3-10]
-			a.ready = true
-			l.acks = append(l.acks, a)
-			l.releaseAcks()
-			c.mu.Unlock()
-			return
-		}
-	}
-	l.acks = append(l.acks, a)
-	c.receiving++
-	c.mu.Unlock()
-	c.cfg.Receive(p, func(err error) {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		c.received()
-		if err == nil {
-			l.accepted(a)
-		} else if l.refusal == nil {
-			l.refusal = fmt.Errorf("a message cannot be taken: %w", err)
-		}
-		if l.refusal != nil {
-			l.wakeWriter()
-		}
-	})
-}
-
-// accepted acknowledges a message, in its turn. The caller holds c.mu.
-func (l *link) accepted(a *ack) {
-	if a.qos == 2 {
-		l.c.s.Receive(a.id)
-	}
-	a.ready = true
-	if l.c.link == l {
-		l.releaseAcks()
-	}
-}
-
-// releaseAcks sends the acknowledgements of accepted messages, up to the first message that is not
-// accepted yet. The caller holds c.mu.
-func (l *link) releaseAcks() {
-	wasEmpty := l.out.Len() == 0
-	n := 0
-	for ; n < len(l.acks) && l.acks[n].ready; n++ {
-		a := l.acks[n]
-		t := packets.TypePubAck
-		if a.qos == 2 {
-			t = packets.TypePubRec
-		}
-		l.out.Commit(packets.AppendAck(l.out.Reserve(8), t, l.c.cfg.Version, a.id, packets.Success))
-	}
-	rest := l.acks[:copy(l.acks, l.acks[n:])]
-	clear(l.acks[len(rest):])
-	l.acks = rest
-	switch {
-	case n == 0:
-	case !l.hasInput:
-		l.wakeWriter()
-	case wasEmpty: // otherwise the writer is woken already
-		l.laterWake.Add(l.wakeWriter)
-	}
 }

@@ -94,7 +94,7 @@ func Parse(raw string) (Endpoint, error) {
 func checkPath(path string) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
-			err = fmt.Errorf("%q is no path: %v", path, p)
+			err = fmt.Errorf("%q is not a path: %v", path, p)
 		}
 	}()
 	http.NewServeMux().Handle(path, http.NotFoundHandler())

@@ -14,6 +14,9 @@ import (
 // client can write anything before that. So the client is the last address there that is not in
 // proxies.
 func forwardedFor(proxies ipnet.Set, h http.Header, remote net.Addr) net.Addr {
+	if h["X-Forwarded-For"] == nil {
+		return remote
+	}
 	from, err := netip.ParseAddrPort(remote.String())
 	if err != nil || !proxies.Contains(from.Addr()) {
 		return remote

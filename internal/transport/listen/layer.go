@@ -9,9 +9,9 @@ import (
 	"github.com/shoalmq/shoal/internal/transport/poll"
 )
 
-// TLS and WebSocket over a poll.Conn are poll.Conns too, so they need no goroutine either. A
-// record or a frame that has begun must be completed. So they are written to a backlog in memory,
-// which goes to the connection below as far as that takes it. An idle connection has no backlog.
+// TLS and WebSocket over a poll.Conn are poll.Conns too, so they need no goroutine either. A record
+// or a frame that has started must be completed. So they are written to a backlog in memory, which
+// goes to the connection below as far as that takes it. An idle connection has no backlog.
 
 // buffers has the memory of backlogs and of frames that are being written.
 var buffers outbox.Pool
@@ -105,7 +105,7 @@ func (l *layer) write(e encoder, b []byte, piece int) (written int, err error) {
 	}
 }
 
-// encodeNext returns how many bytes at the beginning of b are in the backlog, at least one.
+// encodeNext returns how many bytes at the start of b are in the backlog, at least one.
 func (l *layer) encodeNext(e encoder, b []byte, piece int) (n int, err error) {
 	if l.encoded == 0 {
 		l.encoded = min(len(b), piece)
@@ -135,7 +135,7 @@ func read(c poll.Conn, b []byte) (int, error) {
 // output is bytes that wait to be written, in memory of the pool.
 type output []byte
 
-// grow makes room for n more bytes.
+// grow makes space for n more bytes.
 func (o *output) grow(n int) {
 	n += len(*o)
 	if n > cap(*o) {

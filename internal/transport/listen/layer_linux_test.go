@@ -238,7 +238,7 @@ type plain struct{ *layer }
 
 func (p plain) encode(b []byte) error { p.push(b); return nil }
 
-// The answer to a close frame is sent although the writer has not noticed yet that there is room.
+// The answer to a close frame is sent although the writer has not noticed yet that there is space.
 func TestCloseDoesNotDependOnTheWriter(t *testing.T) {
 	below := &takes{room: 2}
 	l := &layer{Conn: below}

@@ -185,7 +185,7 @@ func TestWebSocketDeadline(t *testing.T) {
 }
 
 // TestWebSocketWriteDeadline checks that a write to a client that does not read ends at its
-// deadline, also if the deadline is set during the write.
+// deadline, even if the deadline is set during the write.
 func TestWebSocketWriteDeadline(t *testing.T) {
 	server, _ := pair(t)
 	failed := make(chan error, 1)

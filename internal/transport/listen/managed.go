@@ -6,8 +6,8 @@ import (
 	"net"
 )
 
-// Managed is a listener that a program of this module has opened itself, with what the broker knows
-// of its own listeners. The broker takes the Listener out of it.
+// Managed is a listener that an application of this module has opened itself, with what the broker
+// knows of its own listeners. The broker takes the Listener out of it.
 type Managed struct {
 	net.Listener
 	URL string      // may be empty

@@ -18,7 +18,7 @@ import (
 // written. It does not wait for its peer meanwhile, so a silent one holds no place.
 
 // maxPlaceTime is the time after which a handshake loses its place, and goes on without. It may be
-// waiting for a function of the program, such as GetCertificate.
+// waiting for a function of the application, such as GetCertificate.
 const maxPlaceTime = 250 * time.Millisecond
 
 // handshakeLine has an element for each handshake of a listener that has a place.

@@ -157,7 +157,7 @@ func (f *fields) take(n int) (taken fields) {
 	return taken
 }
 
-// vector takes a field that begins with its length in so many bytes.
+// vector takes a field that starts with its length in so many bytes.
 func (f *fields) vector(width int) fields { return f.take(f.take(width).number(width)) }
 
 // number returns the number in the first bytes.

@@ -1,12 +1,8 @@
 package listen
 
 import (
-	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
-	"io"
-	"log"
 	"net"
 	"net/http"
 	"strings"
@@ -17,10 +13,11 @@ import (
 	"github.com/shoalmq/shoal/internal/base/ipnet"
 )
 
-// webSocket is a listener for the WebSocket connections that an HTTP server upgrades.
+// webSocket is a listener for the WebSocket connections that it upgrades.
 type webSocket struct {
 	inner   net.Listener
-	server  *http.Server
+	handler http.Handler
+	timeout time.Duration // see WebSocketOptions
 	pending pendingUpgrades
 	conns   chan net.Conn
 	errs    chan error // of inner.Accept
@@ -60,6 +57,7 @@ func WebSocket(inner net.Listener, path string, o WebSocketOptions) net.Listener
 	if o.Timeout <= 0 {
 		o.Timeout = 10 * time.Second
 	}
+	w.timeout = o.Timeout
 	w.pending.init(o)
 	u := upgrader{
 		WebSocketOptions: o, allowsAllPages: len(o.Origins) == 0,
@@ -71,35 +69,26 @@ func WebSocket(inner net.Listener, path string, o WebSocketOptions) net.Listener
 	if o.servesRoot {
 		mux.HandleFunc("/{$}", upgrade)
 	}
-	w.server = &http.Server{
-		Handler: w.orTellPath(mux, path), ReadHeaderTimeout: o.Timeout, MaxHeaderBytes: 16 << 10,
-		ConnState: w.changed,
-		ErrorLog:  log.New(io.Discard, "", 0), // the errors are caused by clients
-	}
-	// No other requests are expected.
-	w.server.SetKeepAlivesEnabled(false)
-	w.served.Go(func() { _ = w.server.Serve(reporting{inner, w}) }) // ends after Close
+	w.handler = w.orTellPath(mux, path)
+	w.served.Go(w.acceptAll)
 	return w
 }
 
-// reporting passes the errors of a listener to webSocket.Accept, whose caller decides whether and
-// when to try again. An http.Server would end at most of them, without telling anybody.
-type reporting struct {
-	net.Listener
-	w *webSocket
-}
-
-// Accept implements net.Listener.
-func (r reporting) Accept() (net.Conn, error) {
+// acceptAll starts an upgrade for each connection. It passes errors to Accept, whose caller decides
+// whether and when to try again.
+func (w *webSocket) acceptAll() {
 	for {
-		c, err := r.Listener.Accept()
-		if err == nil {
-			return c, nil
-		}
-		select {
-		case r.w.errs <- err:
-		case <-r.w.closed:
-			return nil, net.ErrClosed
+		switch c, err := w.inner.Accept(); {
+		case err != nil:
+			select {
+			case w.errs <- err:
+			case <-w.closed:
+				return
+			}
+		case w.pending.add(c):
+			w.served.Go(func() { w.serveRequest(c) })
+		default:
+			_ = c.Close()
 		}
 	}
 }
@@ -145,17 +134,6 @@ func (w *webSocket) failed(step, remote string, err error) {
 	}
 }
 
-// changed is the ConnState function of the server.
-func (w *webSocket) changed(c net.Conn, state http.ConnState) {
-	w.pending.track(c, state)
-	if t, ok := c.(*tls.Conn); ok && state == http.StateClosed {
-		// This only returns the result of the server's call.
-		if err := t.HandshakeContext(context.Background()); err != nil && HandshakeFailed(t, err) {
-			w.failed(TLSHandshake, c.RemoteAddr().String(), err)
-		}
-	}
-}
-
 // Accept implements net.Listener.
 func (w *webSocket) Accept() (net.Conn, error) {
 	select {
@@ -176,9 +154,9 @@ func (w *webSocket) Close() error {
 	err := net.ErrClosed
 	w.once.Do(func() {
 		close(w.closed)
-		err = w.server.Close() // also closes connections that are not upgraded
+		err = w.inner.Close()
+		w.pending.closeAll()
 		w.served.Wait()
-		w.pending.stop()
 	})
 	if errors.Is(err, net.ErrClosed) {
 		return nil

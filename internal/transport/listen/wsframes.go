@@ -78,7 +78,7 @@ func (d *frameDecoder) decode(b []byte, p ponger) (n int) {
 }
 
 // readHeader reads the header of a frame, or as much of it as b has. complete says that a valid
-// frame has begun.
+// frame has started.
 func (d *frameDecoder) readHeader(b []byte) (used int, complete bool) {
 	copied := copy(d.header[d.begun:], b)
 	d.source.Reset(d.header[:int(d.begun)+copied])

@@ -1,20 +1,20 @@
 package listen
 
 import (
+	"maps"
 	"net"
-	"net/http"
+	"net/netip"
+	"slices"
 	"sync"
-	"time"
 )
 
-// pendingUpgrades limits the number of connections that an HTTP server has not upgraded yet, and
-// the time of each.
+// pendingUpgrades limits the number of connections that are not upgraded yet.
 type pendingUpgrades struct {
 	options WebSocketOptions
 
 	mu      sync.Mutex
-	ends    map[net.Conn]*time.Timer
-	hosts   map[string]int
+	conns   map[net.Conn]netip.Addr // see hostOf
+	hosts   map[netip.Addr]int
 	stopped bool
 }
 
@@ -26,67 +26,52 @@ func (p *pendingUpgrades) init(o WebSocketOptions) {
 		o.MaxPendingPerHost = o.MaxPending
 	}
 	p.options = o
-	p.ends = make(map[net.Conn]*time.Timer)
-	p.hosts = make(map[string]int)
+	p.conns = make(map[net.Conn]netip.Addr)
+	p.hosts = make(map[netip.Addr]int)
 }
 
-// track is the ConnState function of the server.
-func (p *pendingUpgrades) track(c net.Conn, state http.ConnState) {
-	switch state {
-	case http.StateNew:
-		if !p.add(c) {
-			_ = c.Close()
-		}
-	case http.StateHijacked, http.StateClosed:
-		p.remove(c)
-	}
-}
-
+// add counts a connection, or returns false if it exceeds a limit.
 func (p *pendingUpgrades) add(c net.Conn) bool {
 	host := p.hostOf(c)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.stopped || len(p.ends) >= p.options.MaxPending || (host != "" &&
-		p.hosts[host] >= p.options.MaxPendingPerHost) {
+	if p.stopped || len(p.conns) >= p.options.MaxPending ||
+		host.IsValid() && p.hosts[host] >= p.options.MaxPendingPerHost {
 		return false
 	}
 	p.hosts[host]++
-	p.ends[c] = time.AfterFunc(p.options.Timeout, func() { _ = c.Close() })
+	p.conns[c] = host
 	return true
 }
 
 func (p *pendingUpgrades) remove(c net.Conn) {
-	host := p.hostOf(c)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	timer := p.ends[c]
-	if timer == nil {
-		return
-	}
-	timer.Stop()
-	delete(p.ends, c)
+	host := p.conns[c]
+	delete(p.conns, c)
 	p.hosts[host]--
 	if p.hosts[host] == 0 {
 		delete(p.hosts, host)
 	}
 }
 
-// stop stops all timers when the server ends.
-func (p *pendingUpgrades) stop() {
+// closeAll closes the pending connections, and refuses further ones.
+func (p *pendingUpgrades) closeAll() {
 	p.mu.Lock()
-	defer p.mu.Unlock()
 	p.stopped = true
-	for _, timer := range p.ends {
-		timer.Stop()
+	conns := slices.Collect(maps.Keys(p.conns))
+	p.mu.Unlock()
+	for _, c := range conns {
+		_ = c.Close()
 	}
 }
 
-// hostOf returns the address of a client without its port. It returns "" if there is none, or if it
+// hostOf returns the address of a client without its port. It is invalid if there is none, or if it
 // is that of a trusted proxy.
-func (p *pendingUpgrades) hostOf(c net.Conn) string {
+func (p *pendingUpgrades) hostOf(c net.Conn) netip.Addr {
 	a, ok := c.RemoteAddr().(*net.TCPAddr)
 	if !ok || p.options.Proxies.Contains(a.AddrPort().Addr()) {
-		return ""
+		return netip.Addr{}
 	}
-	return a.IP.String()
+	return a.AddrPort().Addr().Unmap()
 }

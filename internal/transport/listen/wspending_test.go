@@ -69,7 +69,7 @@ func TestAnsweredRequestEndsItsConnection(t *testing.T) {
 }
 
 // The number of connections that are not upgraded is limited, in total and for each address. A
-// connection that is upgraded or closed makes room for another.
+// connection that is upgraded or closed makes space for another.
 func TestConnectionsThatAreNotUpgradedAreCounted(t *testing.T) {
 	for name, o := range map[string]WebSocketOptions{
 		"in all":           {MaxPending: 2, Timeout: time.Hour},
@@ -81,7 +81,7 @@ func TestConnectionsThatAreNotUpgradedAreCounted(t *testing.T) {
 			count := func() int {
 				w.pending.mu.Lock()
 				defer w.pending.mu.Unlock()
-				return len(w.pending.ends)
+				return len(w.pending.conns)
 			}
 			first, second := connected(t, address), connected(t, address)
 			require.Eventually(t, func() bool {

@@ -19,7 +19,7 @@ func HasHungUp(nc net.Conn) (closed bool) {
 		return false
 	}
 	err := s.Control(func(fd uintptr) {
-		// This reads the first four bytes of the answer, which begins with the state.
+		// This reads the first four bytes of the answer, which starts with the state.
 		info, err := syscall.GetsockoptInet4Addr(int(fd), syscall.IPPROTO_TCP, syscall.TCP_INFO)
 		closed = err == nil && (info[0] == tcpClose || info[0] == tcpCloseWait)
 	})

@@ -16,7 +16,7 @@ type progress struct {
 	nc      net.Conn
 	socket  socket        // the socket below nc; nil if it is unknown
 	setting *atomic.Int64 // the timeout of the Writer
-	// writingSince is when WriteAll began to write the current part, in Unix nanoseconds, or 0.
+	// writingSince is when WriteAll started to write the current part, in Unix nanoseconds, or 0.
 	writingSince atomic.Int64
 
 	mu      sync.Mutex
@@ -89,7 +89,7 @@ func (p *progress) extend() error {
 		if err := p.nc.SetWriteDeadline(at); err != nil {
 			return err
 		}
-		// Otherwise the write has begun or ended in the meantime, or finish was called.
+		// Otherwise the write has started or ended in the meantime, or finish was called.
 		if now := p.due(); now.IsZero() == at.IsZero() && !now.Before(at) {
 			return nil
 		}

@@ -131,7 +131,7 @@ func (r *Reader) FillArrived(quiet time.Duration) (n int, err error) {
 		return s.n, r.filled(s.n, cmp.Or(err, s.err))
 	}
 	// A read does not look for bytes after its deadline, which on a busy machine may pass before
-	// the read begins. So there are two.
+	// the read starts. So there are two.
 	if n, err := r.fillWithin(quiet / 2); n > 0 || err != nil {
 		return n, err
 	}
@@ -186,7 +186,7 @@ func (r *Reader) makeRoom() {
 	}
 }
 
-// moveTo moves the unread bytes to the beginning of a buffer with at least size bytes.
+// moveTo moves the unread bytes to the start of a buffer with at least size bytes.
 func (r *Reader) moveTo(size int) {
 	old := r.buf
 	if size != len(old) {
@@ -199,7 +199,7 @@ func (r *Reader) moveTo(size int) {
 }
 
 // Growth returns how many bytes the next read allocates for a packet that is incomplete, or 0 if
-// the buffer has room.
+// the buffer has space.
 func (r *Reader) Growth() int {
 	unread := r.w - r.r
 	if r.w < len(r.buf) || unread <= min(len(r.buf), outbox.MaxChunk)/2 {
@@ -280,10 +280,14 @@ func (r *Reader) Next() (h packets.FixedHeader, body []byte, ok bool, err error)
 	return h, body, true, nil
 }
 
-// NextPubAck is Next for a PUBACK that has nothing but a valid packet identifier, which it returns.
-// If anything else comes next, it returns 0 and takes nothing.
-func (r *Reader) NextPubAck() (id uint16) {
-	const first, size = byte(packets.TypePubAck) << 4, 4
+// NextAck is Next for an acknowledgement of type t that has nothing but a valid packet identifier,
+// which it returns. If anything else comes next, it returns 0 and takes nothing.
+func (r *Reader) NextAck(t packets.Type) (id uint16) {
+	const size = 4
+	first := byte(t) << 4
+	if t == packets.TypePubRel {
+		first |= 2 // [MQTT-3.6.1-1]
+	}
 	b := r.buf[r.r:r.w]
 	if len(b) < size || b[0] != first || b[1] != size-2 {
 		return 0
@@ -296,8 +300,8 @@ func (r *Reader) NextPubAck() (id uint16) {
 	return id
 }
 
-// Disown reports whether the body that Next has just returned stays valid for ever. That is so for
-// a packet that has a buffer of its own, which the Reader then forgets.
+// Disown reports whether the body that Next has just returned stays valid forever. That is so for a
+// packet that has a buffer of its own, which the Reader then forgets.
 func (r *Reader) Disown(body []byte) bool {
 	const longestHeader = 5
 	if len(body) <= outbox.MaxChunk || r.r < r.w || len(r.buf) > len(body)+longestHeader {

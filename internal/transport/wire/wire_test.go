@@ -13,7 +13,6 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/outbox"
 	"github.com/shoalmq/shoal/internal/testkit/alone"
-	"github.com/shoalmq/shoal/internal/transport/pipe"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -31,7 +30,7 @@ var pairs = map[string]func(t testing.TB) (a, b net.Conn){
 		return a, b
 	},
 	"pipe": func(t testing.TB) (net.Conn, net.Conn) {
-		a, b := pipe.New("")
+		a, b := Pipe("")
 		t.Cleanup(func() { _, _ = a.Close(), b.Close() })
 		return a, b
 	},
@@ -331,7 +330,7 @@ func FuzzReader(f *testing.F) {
 	f.Add(all[:300], uint16(7))
 	f.Add([]byte{0x30, 0xff, 0xff, 0xff, 0xff}, uint16(1))
 	f.Fuzz(func(t *testing.T, b []byte, piece uint16) {
-		client, server := pipe.New("")
+		client, server := Pipe("")
 		b = b[:min(len(b), 60_000)]
 		go func() {
 			for rest := b; len(rest) > 0; {
@@ -373,8 +372,8 @@ func FuzzReader(f *testing.F) {
 	})
 }
 
-// NextPubAck takes only the short form, and leaves everything else to Next.
-func TestNextPubAck(t *testing.T) {
+// NextAck takes only the short form, and leaves everything else to Next.
+func TestNextAck(t *testing.T) {
 	for rest, want := range map[string]uint16{
 		"\x40\x02\x01\x02": 0x102, "\x40\x02\x00\x00": 0, "\x40\x02\x01": 0,
 		"\x41\x02\x00\x01": 0, "\x50\x02\x00\x01": 0, "\x40\x03\x00\x01\x80": 0,
@@ -383,7 +382,7 @@ func TestNextPubAck(t *testing.T) {
 		go func() { _, _ = a.Write([]byte(rest)) }()
 		r := NewReader(b, new(outbox.Pool), 100)
 		require.NoError(t, r.Fill())
-		require.Equal(t, want, r.NextPubAck(), "%q", rest)
+		require.Equal(t, want, r.NextAck(packets.TypePubAck), "%q", rest)
 		if want == 0 {
 			require.Equal(t, len(rest), r.Buffered())
 		} else {

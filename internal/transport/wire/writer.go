@@ -47,7 +47,7 @@ const (
 )
 
 // NewWriter returns a Writer to nc. timeout is how long WriteAll waits for the peer to take
-// anything more, 0 for ever.
+// anything more, 0 forever.
 func NewWriter(nc net.Conn, timeout time.Duration) *Writer {
 	w := new(Writer)
 	w.Init(nc, timeout)
@@ -115,7 +115,7 @@ func (w *Writer) Try(batch *outbox.Batch) (all bool, err error) {
 
 type tryWriter interface{ TryWrite([]byte) (int, error) }
 
-// tryWrite offers the beginning of bufs to the connection in one write.
+// tryWrite offers the start of bufs to the connection in one write.
 func tryWrite(to tryWriter, bufs [][]byte) (written, offered int, err error) {
 	if len(bufs) == 1 {
 		written, err = to.TryWrite(bufs[0])
@@ -140,7 +140,7 @@ const maxJoined = 30 << 10
 // joinBuffers has the memory of writeJoined.
 var joinBuffers outbox.Pool
 
-// writeJoined calls write once with the beginning of bufs. If the first slice has less than limit
+// writeJoined calls write once with the start of bufs. If the first slice has less than limit
 // bytes, it copies that many together. Otherwise the header of each large message would take a
 // system call and a TCP segment of its own.
 func writeJoined(write func([]byte) (int, error), bufs [][]byte, limit int,

@@ -42,8 +42,7 @@ func settings(ctx context.Context, tree string) (_ []string, err error) {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(bin)) }()
-	_, err = compattest.Run(ctx, tree, "go", "build", "-o", bin, "./examples/single",
-		"./examples/cluster")
+	_, err = compattest.Run(ctx, tree, "go", "build", "-o", bin, "./cmd/shoal")
 	if err != nil {
 		return nil, err
 	}
@@ -57,8 +56,8 @@ func settings(ctx context.Context, tree string) (_ []string, err error) {
 		d.schemaFile("Kafka bridge", filepath.Join(config, "schema-bridge.json")),
 		d.schemaFile("webhook bridge", filepath.Join(config, "schema-webhook.json")),
 		d.authFiles(config),
-		d.program(ctx, filepath.Join(bin, "single")),
-		d.program(ctx, filepath.Join(bin, "cluster")),
+		d.program(ctx, filepath.Join(bin, "shoal"), "single"),
+		d.program(ctx, filepath.Join(bin, "shoal"), "cluster", "-node-name", "c01"),
 		d.routes(filepath.Join(tree, "admin")),
 		d.shoalctl(ctx, tree, bin),
 	)
@@ -71,11 +70,11 @@ var (
 	configLine = regexp.MustCompile(`(?m)^(\S+) +(".*") +# default$`)
 )
 
-// program describes what a program prints for -h and -print-config.
-func (d *description) program(ctx context.Context, path string) error {
-	name := filepath.Base(path)
+// program describes what the server prints for -h and -print-config. The flags make it the kind of
+// broker that name says, since a single broker and a node have different keys and defaults.
+func (d *description) program(ctx context.Context, path, name string, flags ...string) error {
 	run := func(args ...string) (string, error) {
-		cmd := exec.CommandContext(ctx, path, args...)
+		cmd := exec.CommandContext(ctx, path, slices.Concat(flags, args)...)
 		cmd.Dir = filepath.Dir(path)
 		cmd.Env = []string{} // variables would override defaults
 		out, err := cmd.CombinedOutput()

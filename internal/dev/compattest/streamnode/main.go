@@ -1,6 +1,6 @@
 // Command streamnode is a node with a stream and a Handler, for the tests of upgrades. They build it
 // with a release and with this version, so it uses only the public API. It takes the flags of
-// examples/cluster that these tests use.
+// cmd/shoal that these tests use.
 //
 // The Handler posts the payload of each message to the URL in -handler.
 package main

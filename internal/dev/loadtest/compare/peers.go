@@ -79,7 +79,7 @@ func (d *deployment) mochiArgs(port, transport string) []string {
 
 func (d *deployment) mosquittoConfig(port, transport string) string {
 	conf := "allow_anonymous true\nmax_queued_messages 0\nset_tcp_nodelay true\n" +
-		"connection_messages false\nuser root\n"
+		"max_packet_size 67108864\nconnection_messages false\nuser root\n"
 	if transport == "ws" { // mosquitto 2.0 does not start with only a WebSocket listener
 		conf += "listener " + d.port() + " 127.0.0.1\n"
 	}

@@ -79,6 +79,7 @@ var (
 	perSession       = Figure{Key: "broker_cpu_us_per_session", Title: "CPU per session", Unit: "µs"}
 	perStore         = Figure{Key: "broker_cpu_us_per_store", Title: "CPU to store one", Unit: "µs"}
 	latency          = Figure{Key: "p99_us", Title: "p99 latency", Unit: "µs"}
+	throughput       = Figure{Key: "deliver/s", Title: "messages per second", More: true}
 	handshakes       = Figure{Key: "conn/s", Title: "handshakes per second", More: true}
 	idleBytes        = Figure{Key: "broker_bytes_per_conn", Title: "memory of each", Unit: "B"}
 	filterBytes      = Figure{Key: "broker_bytes_per_sub", Title: "memory of each", Unit: "B"}
@@ -141,6 +142,9 @@ func brokersTable() Table {
 			if b == mochi { // it drops messages if about 8,000 are on their way to one client
 				args = strings.Replace(args, "--e2e-window 16", "--e2e-window 4", 1)
 			}
+			if b == mosquitto { // it takes at most 20 open exchanges of QoS 2 from a client
+				args = strings.Replace(args, "--qos 2", "--qos 2 --window 20", 1)
+			}
 			if b != relay || transport == "tcp" {
 				r.Cells = append(r.Cells,
 					Cell{Column: b, Broker: b, Args: args, Transport: transport})
@@ -149,9 +153,10 @@ func brokersTable() Table {
 		t.Rows = append(t.Rows, r)
 	}
 	add("idle", "19,500 idle connections", "tcp", connecting+hold, idleBytes, perConnection)
-	add("single", "100 pairs, one message at a time", "tcp", oneAtATime, perMessage)
+	add("single", "100 pairs, one message at a time", "tcp", oneAtATime, perMessage, throughput)
 	add("steady", "5,000 messages/s", "tcp", steady, perMessage, latency)
-	add("batched", "100 pairs, batched", "tcp", batched, perMessage)
+	add("batched", "100 pairs, batched", "tcp", batched, perMessage, throughput)
+	add("qos2", "100 pairs, batched, QoS 2", "tcp", batched+" --qos 2", perMessage, throughput)
 	add("large", "100 pairs, batched, 1 kB", "tcp", batched+" --size 1024", perMessage)
 	add("16k", "50 pairs, 16 kB, 8 in flight", "tcp", pictures, perMessage)
 	add("256k", "20 pairs, 256 kB, 2 in flight", "tcp",
@@ -182,8 +187,8 @@ func cells(cell Cell, brokers ...string) (list []Cell) {
 	return list
 }
 
-// persistentTable has no other brokers, since by default they acknowledge a message before it is on
-// a disk.
+// persistentTable has no rivals, since by default other brokers acknowledge a message before it is
+// on a disk. mosquitto only shows what the same readings cost if they are not stored.
 func persistentTable() Table {
 	const args = batched + " --persistent"
 	// Each device sends one reading in 15 seconds.
@@ -195,7 +200,8 @@ func persistentTable() Table {
 	shared := log
 	shared.Redis = true
 	return Table{
-		Name: "persistent", Columns: []string{earlier, shoal}, Ratios: []string{earlier},
+		Name: "persistent", Columns: []string{mosquitto, earlier, shoal},
+		Ratios: []string{mosquitto, earlier},
 		Rows: []Row{{
 			ID: "persistent", Title: "one broker on disk", Base: "batched",
 			Figures: []Figure{perMessage}, Cells: cells(Cell{Args: args}, earlier, shoal),
@@ -211,7 +217,8 @@ func persistentTable() Table {
 			Figures: []Figure{perMessage}, Cells: cells(shared, earlier, shoal),
 		}, {
 			ID: "readings", Title: "one broker, 1,000 readings/s from 15,000 devices",
-			Figures: []Figure{perMessage}, Cells: cells(Cell{Args: readings}, earlier, shoal),
+			Figures: []Figure{perMessage},
+			Cells:   cells(Cell{Args: readings}, mosquitto, earlier, shoal),
 		}, {
 			ID: "cluster-readings", Title: "the same on three nodes", Figures: []Figure{perMessage},
 			Cells: cells(Cell{Args: readings, Nodes: 3}, earlier, shoal),
@@ -241,7 +248,7 @@ func clusterTable() Table {
 		Figures: []Figure{perConnection, busiest(perConnection)},
 		Cells:   cells(Cell{Args: connecting + " --hold 0", Nodes: 3}, all...),
 	}, {
-		ID: "cluster-sessions", Title: "50,000 absent sessions with one subscription",
+		ID: "cluster-sessions", Title: "50,000 offline sessions with one subscription",
 		Figures: []Figure{sessionBytes, perSession},
 		Cells: cells(Cell{Args: "sessions --n 50000 --settle 1500ms", Nodes: 3},
 			earlier, shoal),
@@ -249,7 +256,7 @@ func clusterTable() Table {
 }
 
 // Regression returns the table of `make regression`: the loads of Comparison, for Shoal and an
-// earlier build together. It leaves out the latency, which they would cause each other.
+// earlier build together. It leaves out the latency and the throughput, since they share a core.
 func Regression() []Table {
 	t := Table{Name: "regression", Columns: []string{earlier, shoal}, Relative: true}
 	for _, table := range loadTables() {
@@ -258,7 +265,8 @@ func Regression() []Table {
 			row.Base = ""
 			row.Cells = slices.DeleteFunc(row.Cells,
 				func(c Cell) bool { return !slices.Contains(t.Columns, c.Column) })
-			row.Figures = slices.DeleteFunc(row.Figures, Figure.isLatency)
+			row.Figures = slices.DeleteFunc(row.Figures,
+				func(f Figure) bool { return f.isLatency() || f == throughput })
 			t.Rows = append(t.Rows, row)
 		}
 	}
@@ -291,7 +299,7 @@ func Growth() []Table {
 		row("group", "100 members of a group, 5,000 messages/s",
 			"fanin --share g --publishers 10 --subscribers %d --rate 5000"+timed, 100, 0,
 			perMessage),
-		row("sessions", "5,000 absent sessions on three nodes", "sessions --settle 1500ms --n %d",
+		row("sessions", "5,000 offline sessions on three nodes", "sessions --settle 1500ms --n %d",
 			5000, 3, perSession, sessionBytes),
 	}}
 

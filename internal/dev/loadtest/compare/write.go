@@ -118,15 +118,13 @@ func (r Results) Markdown(t Table) string {
 // the unsteady figures, but still lists a loss in one of them.
 func (r Results) Manual(t Table) string { return r.figures(r.WithoutUnsteady(t)) + r.remarks(t) }
 
-// WithoutUnsteady returns t without the figures that have a spread of 100 % or more in any column.
+// WithoutUnsteady returns t without the figures in which Shoal has a spread of 100 % or more.
 func (r Results) WithoutUnsteady(t Table) Table {
 	t.Rows = slices.Clone(t.Rows)
 	for i, row := range t.Rows {
 		isUnsteady := func(f Figure) bool {
-			return slices.ContainsFunc(t.Columns, func(column string) bool {
-				s, _ := r.summary(row.ID, column, f)
-				return s.spread >= 1
-			})
+			s, _ := r.summary(row.ID, shoal, f)
+			return s.spread >= 1
 		}
 		t.Rows[i].Figures = slices.DeleteFunc(slices.Clone(row.Figures), isUnsteady)
 	}
@@ -237,7 +235,7 @@ func (r Results) Headline(t Table) string {
 	columns := r.measured(t, shoal, mosquitto, mochi, flashMQ, rmqtt)
 	var rows string
 	for _, row := range t.Rows {
-		if slices.Contains([]string{"idle", "single", "batched", "16k"}, row.ID) &&
+		if slices.Contains([]string{"idle", "steady", "batched", "16k"}, row.ID) &&
 			len(r.Rows[row.ID]) > 0 {
 			f := row.Figures[0]
 			cells := []string{row.Title + ": " + f.Title}
@@ -250,7 +248,7 @@ func (r Results) Headline(t Table) string {
 	if rows == "" {
 		return ""
 	}
-	const title = "One node, QoS 1 ([method, and more figures](internal/dev/loadtest/README.md))"
+	const title = "One node, QoS 1 ([method, and more figures](docs/performance.md))"
 	return heading(append([]string{title}, columns...)...) + rows
 }
 

@@ -16,7 +16,11 @@ func cpu(values ...float64) *Result {
 }
 
 func example() (Table, Results) {
-	return Comparison()[0], Results{Rows: map[string]map[string]*Result{
+	table := Comparison()[0]
+	for i := range table.Rows {
+		table.Rows[i].Figures = table.Rows[i].Figures[:1] // the results below have no throughput
+	}
+	return table, Results{Rows: map[string]map[string]*Result{
 		"single":  {relay: cpu(1), mosquitto: cpu(2), shoal: cpu(3.3, 3, 2.9)},
 		"batched": {mosquitto: cpu(2000), mochi: {Failure: "7 messages lost"}, shoal: cpu(19, 21)},
 	}}

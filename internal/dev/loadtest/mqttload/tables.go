@@ -166,6 +166,6 @@ func runDocs(args []string) error {
 
 // The page with all figures, and its chart, below the top folder of the checkout.
 const (
-	figuresPage  = "internal/dev/loadtest/README.md"
-	figuresChart = "internal/dev/loadtest/performance.svg"
+	figuresPage  = "docs/performance.md"
+	figuresChart = "docs/performance.svg"
 )

@@ -1,5 +1,5 @@
 // Package diskspace keeps a reserve on the disk of a store. Clients can empty their queues only
-// while the store can write, so it must stop growing before the disk is full, and must have room
+// while the store can write, so it must stop growing before the disk is full, and must have space
 // left when another program has filled the disk.
 package diskspace
 

@@ -163,7 +163,7 @@ func valueSize(it *pebble.Iterator) int64 {
 	return int64(value.Len())
 }
 
-// fewKeys is the number of keys up to which a Space is deleted key by key. Each new session begins
+// fewKeys is the number of keys up to which a Space is deleted key by key. Each new session starts
 // with the deletion of its Space, and thousands of deleted ranges make all reads slow.
 const fewKeys = 64
 

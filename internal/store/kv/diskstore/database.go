@@ -35,8 +35,8 @@ const (
 // maxSpaceName is the length up to which the name of a Space is stored unchanged.
 const maxSpaceName = 1024
 
-// spaceName returns the name under which a Space is stored. Of a long name, that is the beginning
-// and a hash, which is longer than maxSpaceName and so differs from all short names.
+// spaceName returns the name under which a Space is stored. Of a long name, that is the start and a
+// hash, which is longer than maxSpaceName and so differs from all short names.
 func spaceName(space string) []byte {
 	if len(space) <= maxSpaceName {
 		return []byte(space)
@@ -190,7 +190,7 @@ func openDatabase(dir string, cfg *Config) (*database, error) {
 // open verifies the files, and opens them for writing unless d is readOnly.
 func (d *database) open(cfg *Config) error {
 	err := d.run(context.Background(), func() (err error) {
-		// Opening for writing deletes the files that the manifest does not name, also if it is
+		// Opening for writing deletes the files that the manifest does not name, even if it is
 		// damaged.
 		o := d.options()
 		o.ReadOnly = true

@@ -49,7 +49,7 @@ func faultyLife(t *testing.T, cfg Config, m model, opened func()) *Store {
 	for round := range 3 {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		op := Op{Space: "s", Key: fmt.Append(nil, round), Value: make([]byte, 200<<10)}
-		// The long key ends up in the manifest, so that pebble begins a new one.
+		// The long key ends up in the manifest, so that pebble starts a new one.
 		long := Op{Space: "z", Key: make([]byte, 600<<10), Value: []byte{}}
 		if s.Commit(ctx, []Op{op, long}) == nil {
 			m["s"][string(op.Key)] = string(op.Value)

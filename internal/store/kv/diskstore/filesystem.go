@@ -27,7 +27,7 @@ import (
 //     after a crash, and all writes seem to succeed. So pebble can be closed in good order, while
 //     the caller of the Store gets the error. See reopen.go for what follows.
 //
-// The write of a table may fail instead: pebble deletes what it has of it, and begins again.
+// The write of a table may fail instead: pebble deletes what it has of it, and starts again.
 
 // fullPause is the time between two attempts to write.
 const fullPause = 100 * time.Millisecond
@@ -60,7 +60,7 @@ func newFileSystem(cfg *Config) *fileSystem {
 	return f
 }
 
-// abandon stops all changes for good, for a database that cannot be closed. Another one may then
+// abandon stops all changes permanently, for a database that cannot be closed. Another one may then
 // open the directory.
 func (f *fileSystem) abandon() {
 	f.mu.Lock()
@@ -120,7 +120,7 @@ func lacksDescriptors(err error) bool {
 	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
 }
 
-// write calls fn, which needs about so many bytes, until the disk has room for it and there is a
+// write calls fn, which needs about so many bytes, until the disk has space for it and there is a
 // descriptor.
 func (f *fileSystem) write(u use, bytes int, fn func() error) error {
 	for {

@@ -16,7 +16,8 @@ import (
 const (
 	minGarbage      = 8 << 20
 	minGarbageShort = 64 << 10
-	// spreadRoom is the room that pebble needs to put the values of a queue side by side.
+	// spreadRoom is the space that pebble needs to put the values of a queue side by
+	// side.
 	spreadRoom = 1 << 30
 )
 
@@ -52,7 +53,7 @@ func (d *database) isShort() bool { return d.room.Load() < d.mergeBytes()+d.memT
 func (d *database) reclaim(ctx context.Context) {
 	wasShort := d.isShort()
 	d.room.Store(d.fs.reserve.Room())
-	// pebble blocks while the disk is full, and for ever if it has stopped.
+	// pebble blocks while the disk is full, and forever if it has stopped.
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	done := make(chan struct{})

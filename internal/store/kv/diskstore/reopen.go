@@ -7,7 +7,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/base/advice"
+	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/store/kv/diskspace"
 )
 
@@ -24,9 +24,9 @@ const (
 	probeFile    = "PROBE"
 )
 
-var errNeedsRestart = &advice.Error{
+var errNeedsRestart = &errs.AdviceError{
 	Err:  errors.New("pebble has crashed again and again"),
-	Text: "the store cannot be opened again in this process" + advice.RestartBroker,
+	Text: "the store cannot be opened again in this process" + errs.RestartBroker,
 }
 
 // reopen replaces a database that has stopped, or can only be read.
@@ -70,7 +70,7 @@ func (d *database) needsReopen() bool {
 	return d.readOnly != nil && d.checkWritable() == nil
 }
 
-// checkWritable tries whether the disk has room, and takes a new file.
+// checkWritable tries whether the disk has space, and takes a new file.
 func (d *database) checkWritable() error {
 	if err := d.checkRoomToOpen(); err != nil {
 		return err
@@ -108,5 +108,5 @@ func withAdvice(err error) error {
 	default:
 		return err
 	}
-	return &advice.Error{Err: err, Text: text}
+	return &errs.AdviceError{Err: err, Text: text}
 }

@@ -62,7 +62,7 @@ type Store struct {
 }
 
 // Handle is a [Store] as other packages hold it. A package that can reach the type Store compiles
-// the generic types of pebble again, which takes seconds, also after each edit of an embedder.
+// the generic types of pebble again, which takes seconds, even after each edit of an embedder.
 type Handle interface {
 	Commit(ctx context.Context, ops []Op) error
 	Scan(ctx context.Context, space string, from []byte, fn func(key, value []byte) error) error
@@ -220,7 +220,7 @@ func (s *Store) Scan(ctx context.Context, space string, from []byte,
 		}
 	}()
 	var ends []int // of each key and each value in data
-	// The batches begin small, since fn may want only one entry.
+	// The batches start small, since fn may want only one entry.
 	for limit, more := 1, true; more; limit = min(8*limit, batchEntries) {
 		readBatch := func() error {
 			data = data[:0]

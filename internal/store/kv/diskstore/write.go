@@ -9,7 +9,7 @@ import (
 )
 
 // smallCommit is the size of the values up to which a Commit is tried however full the disk is.
-// Clients empty their queues with such Commits, and the log often has room for them.
+// Clients empty their queues with such Commits, and the log often has space for them.
 const smallCommit = 32 << 10
 
 // commit applies operations.

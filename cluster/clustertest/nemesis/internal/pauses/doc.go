@@ -3,9 +3,9 @@
 //
 // In virtual time, a goroutine runs from one wait to the next in no time. So a race that needs a
 // goroutine to be suspended between two statements hardly ever happens, although it does on a busy
-// machine. The overlay adds a pause point to the broker's packages at the beginning of each
-// function, before each lock and after each unlock. Each seed chooses some of the points, and lets
-// goroutines sleep there. The line numbers stay the same. The choice does not depend on the seed.
+// machine. The overlay adds a pause point to the broker's packages at the start of each function,
+// before each lock and after each unlock. Each seed chooses some of the points, and lets goroutines
+// sleep there. The line numbers stay the same. The choice does not depend on the seed.
 //
 // A goroutine may sleep while it holds a mutex. Package testing/synctest does not advance the time
 // while another goroutine waits for that mutex, so the overlay also changes this rule in Go's

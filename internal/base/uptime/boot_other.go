@@ -1,8 +1,0 @@
-//go:build !linux
-
-package uptime
-
-import "time"
-
-// sinceBoot returns false, because the standard library cannot ask these systems.
-func sinceBoot() (_ time.Duration, ok bool) { return 0, false }

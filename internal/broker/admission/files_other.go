@@ -1,5 +1,0 @@
-//go:build !unix
-
-package admission
-
-func lowestFreeFile() int { return 0 }

@@ -1,0 +1,283 @@
+package limits
+
+import (
+	"cmp"
+	"context"
+	"math"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/base/syncx"
+)
+
+// Queues that fill one after another would leave ever less for the next one. So each queue may also
+// grow to an equal share, which is the size that the long queues would have if all of them, and one
+// more, had grown at the same time. Short queues count only with what they use.
+//
+// A queue that exceeds a third of the free space by this rule borrows. Its messages are stored at
+// once, and Run then takes the space back from offline clients that have more than the share,
+// starting with the one that has been offline longest. Nothing is taken unless a queue borrows, so
+// neither a restore nor another program that fills the disk costs a message.
+//
+// Every node decides for its own queues, after asking the others for theirs. It names the size to
+// which a queue is shortened, so two nodes that decide alike do not take the space twice.
+
+const (
+	// A review is due when the free space has changed by one part in reviewStep.
+	reviewStep  = 16
+	reviewRetry = time.Second
+	// returnTimeout is how long a full store has to free the space of dropped messages.
+	returnTimeout = 20 * time.Second
+	// largeMessage is a payload for which a store must have space to count as not full.
+	largeMessage = 1 << 20
+)
+
+// BacklogQueue is the queue of an offline client that may lose messages.
+type BacklogQueue struct {
+	Node, ClientID string
+	Bytes          int64
+	OfflineFor     time.Duration
+}
+
+// BacklogSurvey describes the queues of all nodes.
+type BacklogSurvey struct {
+	Long      []BacklogQueue
+	Bytes     int64 // in all queues, of any kind
+	Elsewhere int64 // the part of Bytes that other nodes have
+	TakenBack int64 // the bytes that Shorten has dropped since the nodes started
+}
+
+// BacklogQueues are the queues of a broker, or of its cluster. Only Run calls these methods.
+type BacklogQueues interface {
+	// BacklogSurvey lists the queues that have more bytes than floor.
+	Survey(ctx context.Context, floor int64) (BacklogSurvey, error)
+	// Shorten drops messages until a queue has no more than some bytes. It reports whether it has
+	// dropped any.
+	Shorten(ctx context.Context, q BacklogQueue, to int64) bool
+	// Grown is called when the result of QueueRoom may have risen.
+	Grown()
+}
+
+// CapacityFile keeps the space in the store, as Capacity counts it, over a restart. Otherwise the
+// broker could not tell that another program has taken the space.
+type CapacityFile interface {
+	// LoadRoom returns 0 if nothing was saved.
+	LoadRoom(ctx context.Context) (int64, error)
+	SaveRoom(ctx context.Context, bytes int64) error
+}
+
+// sharing is the part of a Backlog through which Run and the sessions work together.
+type sharing struct {
+	last     atomic.Pointer[review]
+	borrowed atomic.Int64 // the size of the longest queue that has borrowed since the last review
+	due      chan struct{}
+}
+
+// review is the result of one look at all queues.
+type review struct {
+	room    int64 // the free space at that time
+	share   int64
+	covered int64 // up to this size, a queue need not borrow
+}
+
+// shareAt returns the equal share for the free space, and starts a review if that is due. The
+// share only falls as queues grow, so no message is dropped because a review is late.
+func (l *Backlog) shareAt(room int64) int64 {
+	last := l.last.Load()
+	if last == nil || differs(room, last.room) {
+		syncx.Notify(l.due)
+	}
+	if last == nil { // the largest possible share
+		return (room + l.allQueuedBytes()) / (freeRoomShare + 1)
+	}
+	return last.share
+}
+
+func differs(now, before int64) bool { return max(now-before, before-now) > before/reviewStep }
+
+// Grew is called when a queue that is limited by the store has taken a new message, and had some
+// bytes before. It does not block.
+func (l *Backlog) Grew(from int64) {
+	last := l.last.Load()
+	if from < MinCapacity || last != nil && from < last.covered || !l.store.Pages() {
+		return
+	}
+	s := l.space()
+	if s.isFull { // the message was already on its way; publishers wait, so nobody must lose one
+		return
+	}
+	if s.room >= notToldYet || from < s.room/freeRoomShare || from > l.shareAt(s.room) {
+		return
+	}
+	l.borrow(from)
+}
+
+func (l *Backlog) borrow(size int64) {
+	for old := l.borrowed.Load(); size > old && !l.borrowed.CompareAndSwap(old, size); {
+		old = l.borrowed.Load()
+	}
+	syncx.Notify(l.due)
+}
+
+// equalShare returns the share for some free space and the queues that may be shortened. With all
+// of them cut to it, one more queue of that size still leaves three times its size free.
+func equalShare(room int64, queues []BacklogQueue) int64 {
+	slices.SortFunc(queues, func(x, y BacklogQueue) int { return cmp.Compare(y.Bytes, x.Bytes) })
+	parts := int64(freeRoomShare + 1)
+	for _, q := range queues {
+		if q.Bytes <= room/parts {
+			break
+		}
+		room += q.Bytes
+		parts++
+	}
+	return room / parts
+}
+
+// reviewer is the state of Run.
+type reviewer struct {
+	*Backlog
+	queues BacklogQueues
+	file   CapacityFile
+	saved  int64
+
+	// A store frees the space of dropped messages late, often only when it is nearly full. Until
+	// then that space counts as free, or the same space would be taken back again and again.
+	capacity   int64     // the free space and all queues together
+	takenBack  int64     // the last Survey.TakenBack
+	settled    int64     // the part of it that the store is no longer expected to free
+	fullSince  time.Time // zero unless the store is full although space was taken back
+	lastBorrow int64
+}
+
+// Run keeps the equal share up to date, and takes space back, until ctx ends. The store limits no
+// queue before Run has loaded the file.
+func (l *Backlog) Run(ctx context.Context, queues BacklogQueues, file CapacityFile) {
+	r := &reviewer{Backlog: l, queues: queues, file: file}
+	for r.resume(ctx) != nil {
+		if !syncx.Sleep(ctx, reviewRetry) {
+			return
+		}
+	}
+	for syncx.Sleep(ctx, r.review(ctx)) && r.awaitReview(ctx) {
+	}
+}
+
+func (r *reviewer) resume(ctx context.Context) (err error) {
+	if r.saved, err = r.file.LoadRoom(ctx); err != nil {
+		return err
+	}
+	if _, err := r.survey(ctx, math.MaxInt64); err != nil {
+		return err
+	}
+	r.room.Resume(r.saved, r.allQueuedBytes())
+	return nil
+}
+
+func (r *reviewer) survey(ctx context.Context, floor int64) (BacklogSurvey, error) {
+	s, err := r.queues.Survey(ctx, floor)
+	if err == nil && !r.store.IsReplicated() { // otherwise the backlog has all queues
+		r.ofOtherNodes.Store(s.Elsewhere)
+	}
+	return s, err
+}
+
+// review returns the pause that must follow it.
+func (r *reviewer) review(ctx context.Context) time.Duration {
+	before := r.space()
+	if before.room >= notToldYet {
+		return 0
+	}
+	began := time.Now()
+	s, err := r.survey(ctx, before.room/(freeRoomShare+1))
+	if err != nil {
+		syncx.Notify(r.due)
+		return reviewRetry
+	}
+	pause := min(10*time.Since(began), reviewRetry) // it has visited all sessions
+	now := r.space()
+	if now.room >= notToldYet {
+		return pause
+	}
+	room := r.expectedRoom(now.room, &s)
+	result := &review{now.room, equalShare(room, s.Long), room / freeRoomShare}
+	if last := r.last.Swap(result); last == nil || result.share > last.share {
+		r.queues.Grown()
+	}
+	if now.inStore < notToldYet && differs(now.inStore, r.saved) &&
+		r.file.SaveRoom(ctx, now.inStore) == nil { // the next review tries again
+		r.saved = now.inStore
+	}
+	if size := min(r.borrowed.Swap(0), result.share); size > result.covered {
+		r.lastBorrow = size
+		missing := freeRoomShare*size - room + result.share/reviewStep
+		if r.takeBack(ctx, s.Long, result.share, missing) {
+			r.borrow(size) // the next review finds out whether that was enough
+		}
+	}
+	return pause
+}
+
+// expectedRoom adds the space that the store has still to free to the space that is free.
+func (r *reviewer) expectedRoom(room int64, s *BacklogSurvey) int64 {
+	r.takenBack = s.TakenBack
+	if len(s.Long) == 0 || r.settled > r.takenBack { // the shortage is over, or a node restarted
+		r.settled = r.takenBack
+	}
+	measured := room + s.Bytes
+	r.capacity = max(measured, min(r.capacity, measured+r.takenBack-r.settled))
+	return r.capacity - s.Bytes
+}
+
+// takeBack shortens queues by some bytes together, but none below the share. It reports whether it
+// has dropped anything.
+func (r *reviewer) takeBack(ctx context.Context, queues []BacklogQueue, share, bytes int64,
+) (hasDropped bool) {
+	slices.SortStableFunc(queues, func(x, y BacklogQueue) int {
+		return cmp.Compare(y.OfflineFor, x.OfflineFor)
+	})
+	for _, q := range queues {
+		if part := min(bytes, q.Bytes-share); part > 0 && r.queues.Shorten(ctx, q, q.Bytes-part) {
+			bytes -= part
+			hasDropped = true
+		}
+	}
+	return hasDropped
+}
+
+// awaitReview returns true when a review is due, and false when ctx has ended.
+func (r *reviewer) awaitReview(ctx context.Context) bool {
+	for !r.hasWaitedInVain() {
+		var check <-chan time.Time
+		if r.takenBack > r.settled {
+			check = time.After(returnTimeout / 2)
+		}
+		select {
+		case <-r.due:
+			return true
+		case <-check:
+		case <-ctx.Done():
+			return false
+		}
+	}
+	r.settled = r.takenBack
+	r.borrow(r.lastBorrow)
+	return true
+}
+
+// hasWaitedInVain reports whether the queues keep the store full although space was taken back. A
+// dropped message frees little if other queues share its body, so more must be dropped then.
+func (r *reviewer) hasWaitedInVain() bool {
+	last := r.last.Load()
+	switch {
+	case r.takenBack == r.settled || r.space().room > last.share/8 || !r.LacksRoom(largeMessage):
+		r.fullSince = time.Time{}
+	case r.fullSince.IsZero():
+		r.fullSince = time.Now()
+	case time.Since(r.fullSince) >= returnTimeout:
+		r.fullSince = time.Time{}
+		return true
+	}
+	return false
+}

@@ -1,0 +1,4 @@
+package shoaltest
+
+// Certificate returns the default certificate with its key.
+var Certificate = certificate
