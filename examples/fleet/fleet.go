@@ -122,7 +122,7 @@ func (f *fleet) saveReadings(ctx context.Context, batch []shoal.Message) error {
 	for _, m := range batch {
 		if _, err := strconv.ParseFloat(string(m.Payload), 64); err != nil {
 			complain(ctx, m)
-			m.SetAside(fmt.Sprintf("the reading is no number: %.40q", m.Payload))
+			m.SetAside(fmt.Sprintf("the reading is not a number: %.40q", m.Payload))
 			continue
 		}
 		tenant, topic := shoal.SplitTenant(m.TopicName)

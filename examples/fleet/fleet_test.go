@@ -86,7 +86,7 @@ func TestInClustertest(t *testing.T) {
 		shoal.DeadLetterQuery{Bridge: "subscription/readings"})
 	require.NoError(t, err)
 	require.Len(t, letters.Reasons, 1)
-	require.Equal(t, "the reading is no number", letters.Reasons[0].Reason)
+	require.Equal(t, "the reading is not a number", letters.Reasons[0].Reason)
 }
 
 func TestRemovedDeviceLeaves(t *testing.T) {

@@ -12,8 +12,8 @@ import (
 
 // pages are the guides whose code is in examples.
 var pages = []string{
-	"access.md", "bridges.md", "embedding.md", "extending.md", "migrating.md", "origin.md",
-	"redis.md",
+	"access.md", "bridges.md", "edge.md", "embedding.md", "extending.md", "migrating.md",
+	"origin.md", "redis.md",
 }
 
 // The Go code of the guides is in this package or in another example, word for word except for its
