@@ -79,9 +79,11 @@ func lackReplica(t *testing.T, k *testservers.KafkaServer, name string) (mend fu
 	controller, err := kgo.NewClient(kgo.SeedBrokers(k.ControllerAddr))
 	require.NoError(t, err)
 	defer controller.Close()
-	ask := &kmsg.ApiVersionsRequest{ClientSoftwareName: "test", ClientSoftwareVersion: "1"}
+	ask := kmsg.NewPtrApiVersionsRequest()
+	ask.ClientSoftwareName, ask.ClientSoftwareVersion = "test", "1"
 	versions, err := ask.RequestWith(t.Context(), controller.SeedBrokers()[0])
 	require.NoError(t, err)
+	require.NoError(t, kerr.ErrorForCode(versions.ErrorCode))
 	register := kmsg.NewPtrBrokerRegistrationRequest()
 	register.BrokerID = 2
 	register.ClusterID = testservers.KafkaClusterID
