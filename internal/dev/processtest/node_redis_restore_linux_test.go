@@ -112,36 +112,41 @@ func (r *redisRestore) startWithTheLogs() {
 	}
 }
 
-// finish follows the last steps of the manual, and expects the data of the copy.
-func (r *redisRestore) finish() {
+// finish follows the last steps of the manual, and expects the data of the copy. It returns the
+// subscriber's Session Present.
+func (r *redisRestore) finish() (sessionPresent bool) {
 	t := r.t
 	for _, m := range r.members {
 		r.follow(putLogAside, m.name)
 	}
 	startAll(t, r.members)
 	sub := programtest.Connect(t, r.members[1].tcp, "sub", true)
-	require.True(t, sub.Ack.SessionPresent)
 	for i := range wantedMessages {
 		sub.ExpectPublish("t", strconv.Itoa(i))
 	}
 	sub.Subscribe(1, "r")
 	sub.ExpectPublish("r", "wanted")
+	return sub.Ack.SessionPresent
 }
 
 func TestRestoreOfRedisByTheManual(t *testing.T) {
 	longtest.Only(t, "it starts many processes")
 	t.Parallel()
 	for name, test := range longtest.Cases(t, map[string]func(*testing.T){
-		"each step": func(t *testing.T) { newRedisRestore(t, testservers.Redis).finish() },
-		"only snapshots": func(t *testing.T) {
-			newRedisRestore(t, testservers.Redis, "--appendonly", "no").finish()
+		"each step": func(t *testing.T) {
+			require.True(t, newRedisRestore(t, testservers.Redis).finish())
 		},
-		"Valkey": func(t *testing.T) { newRedisRestore(t, testservers.Valkey).finish() },
+		"only snapshots": func(t *testing.T) { // the client learns that something may be missing
+			require.False(t, newRedisRestore(t, testservers.Redis, "--appendonly", "no").finish())
+		},
+		"Valkey": func(t *testing.T) {
+			require.True(t, newRedisRestore(t, testservers.Valkey).finish())
+		},
 		"the logs are put aside late": func(t *testing.T) {
 			r := newRedisRestore(t, testservers.Redis)
 			r.startWithTheLogs()
 			r.stopNodes()
-			r.finish()
+			require.True(t, r.finish())
 		},
 		"the logs are kept": func(t *testing.T) {
 			r := newRedisRestore(t, testservers.Redis)
