@@ -226,6 +226,7 @@ func (k script) report(t *testing.T, address string) []string {
 	require.NoError(t, cmd.Start())
 	defer time.AfterFunc(2*patience+outageLength, func() { _ = cmd.Process.Kill() }).Stop()
 	err := cmd.Wait()
-	require.NoError(t, err, stderr.String())
-	return strings.Fields(stdout.String())
+	sent := strings.Fields(stdout.String())
+	require.NoError(t, err, "after %d messages: %s", len(sent), &stderr)
+	return sent
 }
