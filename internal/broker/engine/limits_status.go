@@ -12,6 +12,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/monitor"
 	"github.com/shoalmq/shoal/internal/state/naming"
+	core "github.com/shoalmq/shoal/internal/state/session"
 )
 
 // This file collects the facts from which package monitor makes the status and the log of drops.
@@ -118,11 +119,14 @@ func (b *Broker) givenLimits(clientID string) (messages, bytes bool) {
 	return given.Messages > 0, given.Bytes > 0 || bytes
 }
 
-// limitsInForce returns the limits of a client, or else those of the broker.
+// limitsInForce returns the limits of a client, or for "" those of the broker. The limit of the
+// queue is zero if the client's session has ended, because the broker's may not have applied to it.
 func (b *Broker) limitsInForce(clientID string) monitor.DropLimits {
 	l := b.limits.Load()
-	queue := l.Core.Most()
-	if s := b.sessions.Peek(clientID); s != nil {
+	var queue core.Size
+	if clientID == "" {
+		queue = l.Core.Most()
+	} else if s := b.sessions.Peek(clientID); s != nil {
 		s.Visit(func() { l, queue = s.limits, s.shownQueueLimit() })
 	}
 	_, most := b.backlog.Bytes()

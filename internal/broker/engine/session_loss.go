@@ -23,7 +23,7 @@ import (
 // episode of loss, which lasts until the client has caught up. What is dropped before then only
 // sets the mark again. A client that is disconnected for each drop would never empty its queue.
 
-const reasonLoss = "the session has lost a message, because its queue had no room or its store has failed"
+const reasonLoss = "the session has lost a message, because its queue was full or its store failed"
 
 // noteDrop marks the session if the drop of an entry is a loss. The caller holds s.mu.
 func (s *Session) noteDrop(e *core.Entry, reason metrics.DropReason) {

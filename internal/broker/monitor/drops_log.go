@@ -24,10 +24,14 @@ type DropLimits struct {
 func (l DropLimits) valueFor(reason metrics.DropReason) string {
 	switch reason {
 	case metrics.DropQueueFull:
-		if l.Queue.Len == math.MaxInt32 {
+		switch l.Queue.Len {
+		case 0: // unknown
+			return ""
+		case math.MaxInt32:
 			return fmt.Sprintf("%d bytes", l.Queue.Bytes)
+		default:
+			return fmt.Sprintf("%d messages, %d bytes", l.Queue.Len, l.Queue.Bytes)
 		}
-		return fmt.Sprintf("%d messages, %d bytes", l.Queue.Len, l.Queue.Bytes)
 	case metrics.DropSlowConsumer:
 		return fmt.Sprintf("%d bytes", l.QoS0Bytes)
 	case metrics.DropBacklogFull:

@@ -1,6 +1,8 @@
 package brokertest
 
 import (
+	"context"
+	"log/slog"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -33,6 +35,43 @@ func TestOverflowOfAQueueIsLogged(t *testing.T) {
 		synctest.Sleep(time.Minute)
 		require.Len(t, log.with("WARN"), 2)
 		require.Len(t, log.with("client_id=absent reason=queue_full count=6"), 1)
+	})
+}
+
+// slowWarnings is a log that takes a second for each warning.
+type slowWarnings struct{ slog.Handler }
+
+func (h slowWarnings) Handle(ctx context.Context, r slog.Record) error {
+	if r.Level == slog.LevelWarn {
+		time.Sleep(time.Second)
+	}
+	return h.Handler.Handle(ctx, r)
+}
+
+// A drop is logged later, when its session may have ended. The limit of that session is then
+// unknown, and the broker's would mislead.
+func TestLogNamesNoWrongLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log logLines
+		users := door{enter: func(*shoal.Credentials) (*shoal.Principal, error) {
+			return &shoal.Principal{Limits: &shoal.ClientLimits{QueuedMessages: 1}}, nil
+		}}
+		b := startWith(t, shoal.WithAuthenticator(users),
+			shoal.WithLogger(slog.New(slowWarnings{log.logger().Handler()})))
+		pub := connect(t, b, "pub")
+		for _, id := range []string{"stays", "ends"} {
+			sub, _ := connectWith(t, b, persistent(id, true))
+			sub.Subscribe(1, id)
+			sub.Disconnect()
+			synctest.Wait()
+			pub.Publish(1, id, "fits")
+			pub.Publish(1, id, "is dropped")
+		}
+		connect(t, b, "ends").Disconnect()
+
+		synctest.Sleep(time.Minute)
+		require.Regexp(t, `limit="1 messages`, log.with("client_id=stays reason=queue_full"))
+		require.Regexp(t, `topic=ends setting=`, log.with("client_id=ends reason=queue_full"))
 	})
 }
 
