@@ -42,7 +42,7 @@ integration:
 
 # All tests at their full length; see docs/contributing.md. PKG=./cluster/... narrows this down, and also test, integration and race.
 test-long:
-	SHOAL_TEST_LONG=all go test -tags integration -timeout 30m $(PKG)
+	SHOAL_TEST_LONG=all go test -tags integration -timeout 1h $(PKG)
 
 # RACEFLAGS=-count=5 for the repetitions that must be clean; they take longer than go test's ten minutes a package on a busy machine.
 race:

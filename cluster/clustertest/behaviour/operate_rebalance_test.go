@@ -213,7 +213,7 @@ func TestRebalanceEndsEarly(t *testing.T) {
 			require.NoError(w.t, err)
 			require.False(w.t, s.Running)
 		},
-		"ceased to serve": func(w *operated) {
+		"stopped serving": func(w *operated) {
 			require.NoError(w.t, w.node(0).DrainNode(w.t.Context(), "c03", shoal.DrainOptions{}))
 		},
 		"no node remembers": func(w *operated) { w.fail(0) },
