@@ -69,11 +69,20 @@ func (r *Restrictions) Clone() *Restrictions {
 // The epoch of a broker grows whenever rights may have changed.
 type Stamp uint16
 
-// StampOf returns the Stamp of a check in an epoch. It is never 0.
-func StampOf(epoch uint32) Stamp { return Stamp(epoch%math.MaxUint16) + 1 }
+// AnyEpoch is the Stamp of a check that no later epoch outdates.
+const AnyEpoch Stamp = math.MaxUint16
+
+// stamps is the number of results of StampOf.
+const stamps = math.MaxUint16 - 1
+
+// StampOf returns the Stamp of a check in an epoch. It is neither 0 nor AnyEpoch.
+func StampOf(epoch uint32) Stamp { return Stamp(epoch%stamps) + 1 }
+
+// IsValid reports whether the check holds in the present epoch.
+func (s Stamp) IsValid(now uint32) bool { return s == AnyEpoch || s == StampOf(now) }
 
 // IsSince reports whether the check was in an epoch or after it. now is the present epoch.
 func (s Stamp) IsSince(epoch, now uint32) bool {
-	age := (uint32(StampOf(now)) + math.MaxUint16 - uint32(s)) % math.MaxUint16
-	return s != 0 && now-epoch >= age
+	age := (uint32(StampOf(now)) + stamps - uint32(s)) % stamps
+	return s == AnyEpoch || s != 0 && now-epoch >= age
 }

@@ -39,7 +39,7 @@ func (s *Session) areRightsOutdated() bool {
 	if c := s.conn; c != nil {
 		return c.areRightsOutdated()
 	}
-	return s.rightsStamp != access.StampOf(s.b.access.Epoch().Now())
+	return !s.rightsStamp.IsValid(s.b.access.Epoch().Now())
 }
 
 // withRightsOf calls fn with the permissions counting as valid, if they were checked after a
@@ -49,12 +49,12 @@ func (s *Session) withRightsOf(bc *fanout.Broadcast, fn func()) {
 	s.withRights(!isRoutedHere || s.rightsStamp.IsSince(epoch, s.b.access.Epoch().Now()), fn)
 }
 
-// withRights calls fn. If areValid is set, the permissions count as valid meanwhile. The caller
-// holds s.mu.
+// withRights calls fn. If areValid is set, the permissions count as valid meanwhile, even if a new
+// epoch starts, which s.mu does not prevent. The caller holds s.mu.
 func (s *Session) withRights(areValid bool, fn func()) {
 	stamp := s.rightsStamp
 	if areValid {
-		s.rightsStamp = access.StampOf(s.b.access.Epoch().Now())
+		s.rightsStamp = access.AnyEpoch
 	}
 	fn()
 	s.rightsStamp = stamp
