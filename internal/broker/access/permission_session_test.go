@@ -25,7 +25,7 @@ func TestRestrictionsAreNilWhenNothingIsRestricted(t *testing.T) {
 }
 
 func TestStampIsSince(t *testing.T) {
-	const wrap = math.MaxUint16
+	const wrap = stamps
 	for _, tc := range []struct {
 		checked, epoch, now uint32
 		want                bool
@@ -39,6 +39,8 @@ func TestStampIsSince(t *testing.T) {
 		require.Equal(t, tc.want, StampOf(tc.checked).IsSince(tc.epoch, tc.now), tc)
 	}
 	require.False(t, Stamp(0).IsSince(0, 1<<20))
+	require.True(t, AnyEpoch.IsSince(1<<20, 1<<20))
+	require.NotEqual(t, AnyEpoch, StampOf(math.MaxUint16-1))
 }
 
 func TestPublishCacheExpires(t *testing.T) {
