@@ -44,7 +44,7 @@ func (b *Broker) ServeLocal(local LocalClient) (client net.Conn, c *Conn) {
 // localEnd is the application's end of a connection of ServeLocal.
 type localEnd struct{ net.Conn }
 
-// Write returns ErrClosed if the broker has closed its end, as a drained node does at once.
+// Write returns ErrClosed if the broker has closed its end, as it does at once during Shutdown.
 func (e localEnd) Write(p []byte) (int, error) {
 	n, err := e.Conn.Write(p)
 	if errors.Is(err, io.ErrClosedPipe) {

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"time"
 
@@ -15,10 +16,21 @@ const DefaultDrainRate = 1000
 
 // Drain closes the listeners, and then rate connections per second; 0 means the default. With
 // undoable, a listener that cannot be opened again stays open, and its new connections are closed.
+//
+// The connections of the application are closed only if another node could take their sessions.
+// They come back if none does; see inproc/election.go.
 func (b *Broker) Drain(ctx context.Context, rate int, undoable bool) error {
 	return b.listeners.Drain(ctx, undoable, func(ctx context.Context) error {
-		return b.closeAllConns(ctx, rate, b.Stopping())
+		conns := b.conns.all()
+		if !b.hasOtherNodes() {
+			conns = slices.DeleteFunc(conns, func(c *Conn) bool { return c.local != nil })
+		}
+		return b.closeConns(ctx, conns, rate, b.Stopping())
 	})
+}
+
+func (b *Broker) hasOtherNodes() bool {
+	return b.cluster != nil && len(b.cluster.OtherMembers()) > 0
 }
 
 // Redirectable reports whether the client could as well be connected to another node, and has been

@@ -53,7 +53,7 @@ func (b *Broker) serve(nc net.Conn, listener string, foreign bool) {
 
 func (b *Broker) serveConn(c *Conn, foreign bool) {
 	nc := c.nc
-	if b.listeners.Admit(func() { b.conns.add(c); b.wg.Add() }) != nil {
+	if b.listeners.Admit(c.local != nil, func() { b.conns.add(c); b.wg.Add() }) != nil {
 		_ = nc.Close()
 		return
 	}

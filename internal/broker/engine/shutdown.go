@@ -51,9 +51,9 @@ func (b *Broker) FlushJournal(ctx context.Context) {
 }
 
 func (b *Broker) drain(ctx context.Context) error {
-	b.stopBridges(ctx)                       // while everything they need still works
-	if b.closeAllConns(ctx, 0, nil) != nil { // there is no time left
-		b.kickAll(b.shutdownReason())
+	b.stopBridges(ctx) // while everything they need still works
+	if b.closeConns(ctx, b.conns.all(), 0, nil) != nil {
+		b.kickAll(b.shutdownReason()) // there is no time left
 	}
 	b.endings.AwaitTold(ctx)
 	b.clientsLeft.Store(true)
@@ -102,16 +102,16 @@ func (b *Broker) stopBridges(ctx context.Context) {
 	}
 }
 
-// closeAllConns closes all connections and waits until they have ended. Each connection stops
+// closeConns closes connections and waits until they have ended. Each connection stops
 // reading, and first acknowledges what it has accepted. If there is another node for the clients,
-// closeAllConns closes a limited number per second. It returns early when abort is closed.
-func (b *Broker) closeAllConns(ctx context.Context, perSecond int, abort <-chan struct{}) error {
-	paced := false
-	if cl := b.cluster; cl != nil {
-		cl.Yield(ctx)
-		paced = len(cl.OtherMembers()) > 0
+// closeConns closes a limited number per second. It returns early when abort is closed.
+func (b *Broker) closeConns(ctx context.Context, conns []*Conn, perSecond int,
+	abort <-chan struct{},
+) error {
+	if b.cluster != nil {
+		b.cluster.Yield(ctx)
 	}
-	conns := b.conns.all()
+	paced := b.hasOtherNodes()
 	rate := float64(perSecond)
 	if rate == 0 {
 		rate = DefaultDrainRate

@@ -21,6 +21,7 @@ import (
 // session's owner, which happens after the failure of another node, or if no program on the owner
 // has such a Subscription any more. If several nodes try at once, the replicated log decides,
 // because each claim has the condition that there was no other claim since (fsm.Claim.Follows).
+// A drained node is about to stop, so it takes only a session that the other nodes leave free.
 
 const (
 	// electionInterval is the time between two checks.
@@ -28,11 +29,13 @@ const (
 	// electionTimeout is how long the others wait while the Subscription on the session's owner is
 	// not connected, since the application there may be restarting.
 	electionTimeout = 10 * time.Second
+	// drainedWait is how long a drained node leaves a free session to the others.
+	drainedWait = 4 * electionInterval
 )
 
 // Answers to CallNamedState.
 const (
-	stateUnwanted  byte = iota // the node has no Subscription with that Name
+	stateUnwanted  byte = iota // the node has no Subscription with that Name, or is drained
 	stateWanted                // it has one, which has not subscribed yet
 	stateConnected             // it has one, which has subscribed
 	stateUnknown               // the node did not answer
@@ -62,12 +65,15 @@ func awaitElection(ctx context.Context, b *engine.Broker, id string, hasFilters 
 			hold.Release()
 		}
 		node, epoch := locateSession(b.Cluster().Member, id)
-		if node == "" || node == b.Cluster().Name() {
-			return epoch, nil
+		state := stateUnwanted
+		if node != "" && node != b.Cluster().Name() {
+			state = askState(ctx, b.Cluster().Member, node, id)
 		}
-		switch askState(ctx, b.Cluster().Member, node, id) {
+		switch state {
 		case stateUnwanted:
-			return epoch, nil
+			if !b.IsDrained() || time.Since(free) >= drainedWait {
+				return epoch, nil
+			}
 		case stateConnected:
 			hold.Release()
 			free = time.Now()
@@ -153,7 +159,11 @@ func askState(ctx context.Context, m *membership.Member, node, id string) byte {
 
 // ServeState answers CallNamedState.
 func ServeState(b *engine.Broker, id string) []byte {
-	return membership.NewAnswer(b.ReservedIDs().State(id))
+	state := b.ReservedIDs().State(id)
+	if state == stateWanted && b.IsDrained() {
+		state = stateUnwanted
+	}
+	return membership.NewAnswer(state)
 }
 
 // HasFilters reports whether a session has these filters, and gets their messages that are

@@ -138,12 +138,13 @@ func (s *Listeners) Close() {
 	}
 }
 
-// Admit calls register unless the broker accepts no connections, which is before Start and after it
-// has started to drain. No drain starts meanwhile, so each finds all that was registered.
-func (s *Listeners) Admit(register func()) error {
+// Admit calls register if the broker runs. A drained broker admits only the connections of the
+// application's subscriptions and bridges. No drain or shutdown starts meanwhile, so each finds all
+// that was registered.
+func (s *Listeners) Admit(isApplication bool, register func()) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.closing {
+	if s.closing && !isApplication {
 		return errs.ErrClosed
 	}
 	err := s.cfg.Stage.Running()
@@ -153,8 +154,8 @@ func (s *Listeners) Admit(register func()) error {
 	return err
 }
 
-// Accepting returns the error that Admit would return.
-func (s *Listeners) Accepting() error { return s.Admit(func() {}) }
+// Accepting returns the error that Admit would return for a client.
+func (s *Listeners) Accepting() error { return s.Admit(false, func() {}) }
 
 // Progress reports whether Accept has been called, and whether the broker is drained or shuts down.
 func (s *Listeners) Progress() (hasAccepted, closing bool) {

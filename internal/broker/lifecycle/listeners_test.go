@@ -31,7 +31,7 @@ func TestOnlyAnUndoableDrainKeepsTheProgramsListener(t *testing.T) {
 		require.NoError(t, s.Accepting())
 
 		require.NoError(t, s.Drain(ctx, undoable, func(context.Context) error { return nil }))
-		require.ErrorIs(t, s.Admit(nil), errs.ErrClosed)
+		require.ErrorIs(t, s.Admit(false, nil), errs.ErrClosed)
 		require.Equal(t, []string{l.Addr().String()}, s.Names())
 		require.Equal(t, undoable, s.Undrain(ctx) == nil)
 		require.Equal(t, undoable, s.Accepting() == nil)
