@@ -120,6 +120,14 @@ func (a storageAdapter) Room(ctx context.Context) (room int64) {
 	return room
 }
 
+func (a storageAdapter) DiskSpace() (total, free int64) {
+	defer a.panics.Recover(nil)
+	if teller, ok := a.Storage.(DiskTeller); ok {
+		return teller.DiskSpace()
+	}
+	return 0, 0
+}
+
 func (a storageAdapter) FreeMemory() (free int64) {
 	defer a.panics.Recover(nil)
 	free = math.MaxInt64

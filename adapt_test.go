@@ -236,6 +236,7 @@ type nilStorage struct {
 	Opener
 	FullTeller
 	RoomTeller
+	DiskTeller
 	VolatileTeller
 	StorageAdviser
 	StorageWarner

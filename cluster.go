@@ -230,12 +230,13 @@ type NodeReport struct {
 	Level int // the newest format level that the node supported when it last joined; else 0
 }
 
-// Disk describes where a node keeps the replicated log. It is zero if that is in memory.
+// Disk describes where a node keeps the replicated log, or where a single broker keeps its store.
+// It is zero if that is not a local disk.
 type Disk struct {
 	// TotalBytes and FreeBytes describe the file system. They are 0 where that is unknown.
 	TotalBytes uint64
 	FreeBytes  uint64
-	Fault      string // why the disk does not work; "" if it does
+	Fault      string // why the replicated log cannot be written; "" if it can
 }
 
 // NodeRemover is for authors of Replicator drivers: an optional interface of a [Replicator] that

@@ -172,6 +172,13 @@ type RoomTeller interface {
 	Room(ctx context.Context) int64
 }
 
+// DiskTeller is for authors of Storage drivers: an optional interface of a [Storage] on a local
+// disk. DiskSpace returns the size of that file system and its free bytes, or 0 and 0 if they are
+// unknown. The status and the metrics of a single broker show them.
+type DiskTeller interface {
+	DiskSpace() (total, free int64)
+}
+
 // MemoryTeller is for authors of Storage drivers: an optional interface of a [Storage] on a server
 // with a limit of memory. FreeMemory returns about how many bytes are left there, or math.MaxInt64
 // without a limit. It must not block. The default size of a queue follows the result.

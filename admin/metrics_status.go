@@ -50,6 +50,10 @@ func (c *collector) collectStatus(emit emitter) {
 				oneIf(problem == kind), "shard", shard, "problem", kind)
 		}
 	}
+	gauge("shoal_disk_free_bytes", "Free space on the disk that has this node's data.",
+		float64(self.Disk.FreeBytes))
+	gauge("shoal_disk_size_bytes", "Size of the disk that has this node's data; 0 if it is unknown.",
+		float64(self.Disk.TotalBytes))
 	if !s.Clustered {
 		return
 	}
@@ -72,9 +76,6 @@ func (c *collector) collectStatus(emit emitter) {
 		float64(self.Lag))
 	gauge("shoal_disk_failing", "1 while the disk of the replicated log fails.",
 		oneIf(self.Disk.Fault != ""))
-	gauge("shoal_disk_free_bytes", "Free space on that disk.", float64(self.Disk.FreeBytes))
-	gauge("shoal_disk_size_bytes", "Size of that disk; 0 if it is unknown.",
-		float64(self.Disk.TotalBytes))
 }
 
 func oneIf(b bool) float64 {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"os"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/admin"
+	"github.com/shoalmq/shoal/storage/disk"
 )
 
 func TestDropsThatRaiseAnAlertBeginAtZero(t *testing.T) {
@@ -31,6 +33,17 @@ func TestDropsThatRaiseAnAlertBeginAtZero(t *testing.T) {
 		}
 		require.Empty(t, b.Metrics().Dropped)
 	})
+}
+
+func TestSingleBrokerReportsItsFreeDiskSpace(t *testing.T) {
+	store := disk.Open(filepath.Join(t.TempDir(), "mqtt.db"))
+	b, err := shoal.New(shoal.WithAnonymous(), shoal.WithStorage(store))
+	require.NoError(t, err)
+	require.NoError(t, b.Start(t.Context()))
+	defer func() { require.NoError(t, b.Shutdown(t.Context())) }()
+	metrics := newFace(t, admin.Config{Broker: b}).ok("GET /metrics", "")
+	require.Regexp(t, `(?m)^shoal_disk_free_bytes [1-9]`, metrics)
+	require.Regexp(t, `(?m)^shoal_disk_size_bytes [1-9]`, metrics)
 }
 
 func TestMetricsOfSubscriptions(t *testing.T) {

@@ -91,7 +91,7 @@ function nodeTable(status) {
     ["CPU", (n) => cpu(n) || (n.report && !n.report.cpu_seconds
       ? h("span", { class: "muted", title: "This node runs an earlier version, which does not tell." }, "unknown") : "–"), "number"],
     ["Heap", reported((r) => bytes(r.heap_bytes)), "number"],
-    status.clustered && ["Free disk", reported((r) => (r.disk_bytes ? bytes(r.disk_free_bytes) : "–")), "number"],
+    ["Free disk", reported((r) => (r.disk_bytes ? bytes(r.disk_free_bytes) : "–")), "number"],
     ["Version", reported((r) => r.version)],
     status.clustered && ["Action", (n) => (n.report
       ? n.state === "draining" ? action("Undrain", () => undrain(n)) : n.state === "serving" && action("Drain", () => drain(n))

@@ -232,4 +232,5 @@ var _ interface {
 	shoal.Storage
 	shoal.Opener
 	shoal.RoomTeller
+	shoal.DiskTeller
 } = (*Store)(nil)

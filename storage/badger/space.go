@@ -49,6 +49,12 @@ func (s *Store) Room(context.Context) int64 {
 	return math.MaxInt64 // Commit has the error
 }
 
+// DiskSpace implements shoal.DiskTeller.
+func (s *Store) DiskSpace() (total, free int64) {
+	usage := diskspace.Of(s.dir)
+	return usage.Total, usage.Free
+}
+
 // restoreBallast creates the ballast, or makes it whole again.
 func (sp *space) restoreBallast() {
 	if sp.Usage().Free < ballastBelow {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/migrate/boltfile"
+	"github.com/shoalmq/shoal/internal/store/kv/diskspace"
 	"github.com/shoalmq/shoal/internal/store/kv/diskstore"
 )
 
@@ -96,6 +97,12 @@ func (s *Store) Room(context.Context) int64 {
 		return store.Room()
 	}
 	return math.MaxInt64 // Commit has the error
+}
+
+// DiskSpace implements shoal.DiskTeller.
+func (s *Store) DiskSpace() (total, free int64) {
+	usage := diskspace.Of(s.path)
+	return usage.Total, usage.Free
 }
 
 // use returns the open store.

@@ -12,9 +12,11 @@ import (
 	"github.com/shoalmq/shoal/internal/base/ipnet"
 	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/broker/limits"
+	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/broker/monitor"
 	"github.com/shoalmq/shoal/internal/state/naming"
 	core "github.com/shoalmq/shoal/internal/state/session"
+	"github.com/shoalmq/shoal/internal/store/kv"
 )
 
 // This file describes sessions for package inspect. Each description holds the session's lock for a
@@ -338,6 +340,7 @@ type NodeFacts struct {
 	Draining     bool
 	StoreFailing bool
 	Shards       map[string]string // see kv.SharedWriter.ShardProblems
+	Disk         membership.Disk   // of a single broker's store
 	// Failure says why new clients are refused, by a listener or at a limit; nil if they are not.
 	Failure error
 }
@@ -347,6 +350,9 @@ func (b *Broker) NodeFacts() NodeFacts {
 	f := NodeFacts{Serving: b.Serving(), StoreFailing: b.journal.refuses()}
 	if b.cluster != nil {
 		f.Shards = b.cluster.sharedWriter.ShardProblems()
+	} else if teller, ok := b.cfg.Storage.(kv.DiskTeller); ok {
+		total, free := teller.DiskSpace()
+		f.Disk = membership.Disk{TotalBytes: uint64(max(total, 0)), FreeBytes: uint64(max(free, 0))}
 	}
 	f.Failure = cmp.Or(b.listeners.Failure(), b.failedDisk(), b.checkRoom())
 	f.StartedAt = time.Now().Round(0).Add(-time.Since(b.began)).Round(time.Millisecond)

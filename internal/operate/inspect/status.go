@@ -1,6 +1,7 @@
 package inspect
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -178,9 +179,9 @@ func (in *Inspector) serveStatus(context.Context, none) (statusAnswer, error) {
 	n := NodeStatus{
 		State: nodeServing, Answered: true, Version: release.Version(), StartedAt: facts.StartedAt,
 		Time: time.Now().Round(0), Listeners: facts.Listeners, AppliedIndex: report.AppliedIndex,
-		Disk: report.Disk, StoreFailing: facts.StoreFailing, Goroutines: runtime.NumGoroutine(),
-		HeapBytes: heap, Metrics: in.b.Metrics(), Open: report.Open,
-		CPUTime: cpuTime(), Shards: facts.Shards, Witness: in.isWitness(),
+		Disk: cmp.Or(report.Disk, facts.Disk), StoreFailing: facts.StoreFailing,
+		Goroutines: runtime.NumGoroutine(), HeapBytes: heap, Metrics: in.b.Metrics(),
+		Open: report.Open, CPUTime: cpuTime(), Shards: facts.Shards, Witness: in.isWitness(),
 	}
 	switch {
 	case n.Witness && in.cluster.IsReady():

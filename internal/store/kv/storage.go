@@ -44,6 +44,11 @@ type RoomTeller interface {
 	Room(ctx context.Context) int64
 }
 
+// DiskTeller is the internal form of shoal.DiskTeller, which has the documentation.
+type DiskTeller interface {
+	DiskSpace() (total, free int64)
+}
+
 // Opener is the internal form of shoal.Opener, which has the documentation.
 type Opener interface {
 	Open(ctx context.Context) error

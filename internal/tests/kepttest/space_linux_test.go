@@ -6,6 +6,7 @@ import (
 	"context"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -108,5 +109,25 @@ func TestRestartOnADiskThatAnotherProgramHasFilled(t *testing.T) {
 		c := s.connect(0, "backend")
 		require.True(t, c.Ack.SessionPresent)
 		require.Equal(t, 180, c.Count(time.Second))
+	})
+}
+
+func TestStatusNamesADiskThatIsNearlyFull(t *testing.T) {
+	onSmallDisk(t, 100, func(t *testing.T, s *system, dir string) {
+		status := func() (shoal.Disk, string) {
+			st, err := s.broker(0).ClusterStatus(t.Context())
+			require.NoError(t, err)
+			return st.Nodes[len(st.Nodes)-1].Disk, strings.Join(st.Problems, "\n")
+		}
+		before, problems := status()
+		require.NotContains(t, problems, "free on its disk")
+		require.Greater(t, before.FreeBytes, before.TotalBytes/2)
+		require.LessOrEqual(t, before.TotalBytes, uint64(200<<20))
+
+		other := make([]byte, before.FreeBytes-before.TotalBytes/25)
+		require.NoError(t, os.WriteFile(filepath.Join(dir, "other"), other, 0o600))
+		after, problems := status()
+		require.Less(t, after.FreeBytes, after.TotalBytes/20)
+		require.Contains(t, problems, "free on its disk")
 	})
 }
