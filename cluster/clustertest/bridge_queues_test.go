@@ -265,6 +265,33 @@ func TestEachTopicWaitsInOneQueueOfABridge(t *testing.T) {
 	})
 }
 
+func TestExplainAndTraceKnowWhichQueueOfABridgeTakesATopic(t *testing.T) {
+	onEachStore(t, twoClasses(), func(t *testing.T, q *queuing) {
+		main := q.open().host.ClientID()
+		explain := func(topic string) shoal.Explanation {
+			x, err := q.broker().Explain(t.Context(), shoal.ExplainRequest{ClientID: main, Topic: topic})
+			require.NoError(t, err)
+			return x
+		}
+		require.Equal(t, shoal.VerdictDelivered, explain("readings").Verdict)
+		alarm := explain("alarms/a")
+		require.Equal(t, shoal.CauseNoMatchingFilter, alarm.Cause)
+		require.Contains(t, alarm.Summary, "leaves this topic out")
+
+		trace, err := q.broker().Trace(t.Context(), shoal.TraceOptions{Filter: "alarms/#"})
+		require.NoError(t, err)
+		q.publish("alarms/a", 1, 0, 1)
+		var reasons []string
+		for e, err := range trace.All(t.Context()) {
+			require.NoError(t, err)
+			if e.ClientID == main {
+				reasons = append(reasons, e.Reason)
+			}
+		}
+		require.Equal(t, []string{string(shoal.CauseNoMatchingFilter)}, reasons)
+	})
+}
+
 func TestFullQueueOfABridgeRefusesOnlyItsOwnTopics(t *testing.T) {
 	onEachStore(t, twoClasses(), func(t *testing.T, q *queuing) {
 		refuses := func(topic string) bool {

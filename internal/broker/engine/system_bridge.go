@@ -76,6 +76,18 @@ func (q *bridgeQueue) applySetting(filter string, adds bool) {
 // restrictionOf returns which topics of a filter the queue takes.
 func (q *bridgeQueue) restrictionOf(filter string) access.Restriction { return q.excepted[filter] }
 
+// LeavesOut reports whether the session is the queue of a bridge that excepts a topic from one of
+// its filters. The caller holds no lock.
+func (s *Session) LeavesOut(filter, topic string) bool {
+	q := s.bridge()
+	if q == nil {
+		return false
+	}
+	s.lock()
+	defer s.unlock()
+	return !q.restrictionOf(filter).Allows(topic)
+}
+
 // isDiscarding reports whether the queue is a ring buffer, or keeps only the latest messages. It
 // needs no lock, and q may be nil.
 func (q *bridgeQueue) isDiscarding() bool { return q != nil && q.discards.Load() }

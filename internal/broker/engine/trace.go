@@ -134,6 +134,8 @@ func (b *Broker) addDelivery(batch *Batch, sub *Subscription, qos packets.QoS, t
 		e.Reason = string(metrics.DropQueueFull)
 	case sub.excludes(r.publisher):
 		e.Reason = "no_local"
+	case sub.s.LeavesOut(sub.filter, e.Topic):
+		e.Reason = "no_matching_filter"
 	case qos == 0 && !sub.connected():
 		e.Reason = string(metrics.DropOffline)
 	case sub.denies(r.forRights()):

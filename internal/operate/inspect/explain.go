@@ -417,6 +417,9 @@ func (x *explainer) checkSubscription(ctx context.Context,
 	filter := sub.TopicFilter
 	a := x.mayReceive(ctx, sub)
 	switch {
+	case x.s.LeavesOut(filter, x.r.Topic):
+		return finding(notDelivered, causeNoMatchingFilter, "The subscription %q matches, but this "+
+			"queue of the bridge leaves this topic out. Another of its queues may take it.", filter)
 	case sub.Suspended && a.Err != nil:
 		return finding(notDelivered, causeSubscribeDenied, "The subscription %q matches, but is "+
 			"suspended until it is allowed again: %v.", filter, a.Err)
