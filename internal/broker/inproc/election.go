@@ -29,8 +29,9 @@ const (
 	// electionTimeout is how long the others wait while the Subscription on the session's owner is
 	// not connected, since the application there may be restarting.
 	electionTimeout = 10 * time.Second
-	// drainedWait is how long a drained node leaves a free session to the others.
-	drainedWait = 4 * electionInterval
+	// drainedChecks is in how many checks in a row a drained node must find a session free before
+	// it takes it. They take longer than another node pauses between two attempts.
+	drainedChecks = int(resubscribePause/electionInterval) + 3
 )
 
 // Answers to CallNamedState.
@@ -53,8 +54,8 @@ func awaitElection(ctx context.Context, b *engine.Broker, id string, hasFilters 
 		}
 		return 0, nil
 	}
-	began := time.Now()
-	free := began // since when the session is not connected anywhere
+	free := time.Now() // since when the session is not connected anywhere
+	foundFree := 0     // in how many checks in a row this node could have taken it
 	timer := time.NewTimer(electionInterval)
 	defer timer.Stop()
 	for {
@@ -69,9 +70,13 @@ func awaitElection(ctx context.Context, b *engine.Broker, id string, hasFilters 
 		if node != "" && node != b.Cluster().Name() {
 			state = askState(ctx, b.Cluster().Member, node, id)
 		}
+		if state != stateUnwanted {
+			foundFree = 0
+		}
 		switch state {
 		case stateUnwanted:
-			if !b.IsDrained() || time.Since(free) >= drainedWait {
+			foundFree++
+			if !b.IsDrained() || foundFree >= drainedChecks {
 				return epoch, nil
 			}
 		case stateConnected:
