@@ -90,8 +90,10 @@
 //
 // # Messages and errors
 //
-// A [Message] that the broker passes to the application may be kept, but not changed. A Message
-// that the application passes to the broker is copied, so the application may reuse its slices.
+// Everything that the broker passes to a hook, an [Authenticator], an [Authorizer], a handler or a
+// [Bridge] may be kept, including the payload of a [Message]. Its slices are shared, and therefore
+// read-only. A Message that the application publishes is copied, so the application may reuse its
+// slices.
 //
 // Errors that have an MQTT reason code are of type [*Error], such as that for a message with an
 // invalid topic. Any other wrong argument or option matches [ErrInvalidArgument] with errors.Is,

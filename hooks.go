@@ -92,6 +92,9 @@ type PublishInterceptor interface {
 // PublishEvent describes a published message for a [PublishInterceptor] or a [WillInterceptor],
 // which may change Message. If it changes the QoS, subscribers get the message with the new
 // QoS; the publisher still gets the acknowledgements for the QoS that it used.
+//
+// To change the payload or a list of properties, assign a new slice, and do not reuse that slice.
+// The elements are read-only, because other hooks may keep them.
 type PublishEvent struct {
 	Client   ClientInfo
 	Message  Message
@@ -145,8 +148,8 @@ func WithPublishHandler(name string,
 // wills, bridges and the application. It runs after the interceptors, so its properties are the
 // last ones. Package hook/origin uses it.
 //
-// add runs on the publisher's goroutine, and may be called twice for a message. It must neither
-// keep the message nor publish. The message has its Time, but no ID yet.
+// add runs on the publisher's goroutine, and may be called twice for a message. It must not
+// publish. The message has its Time, but no ID yet.
 func WithUserProperties(filters []string, add func(Message) []packets.UserProperty) Option {
 	source := propertySource{slices.Clone(filters), add}
 	return func(c *config) { c.properties = append(c.properties, source) }
@@ -254,9 +257,8 @@ type UnsubscribedEvent struct {
 }
 
 // PublishObserver is called for each message that was published on this node, after the message was
-// routed: messages of clients, their wills, and messages of the application. The message is valid
-// only during the call; clone what you keep. An observer that publishes is called for its own
-// messages as well.
+// routed: messages of clients, their wills, and messages of the application. An observer that
+// publishes is called for its own messages as well.
 type PublishObserver interface {
 	Published(e PublishedEvent)
 }

@@ -10,7 +10,6 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
 
@@ -109,13 +108,9 @@ func (r *recorder) InterceptWill(ctx context.Context, e *shoal.PublishEvent) err
 
 // Published implements shoal.PublishObserver.
 func (r *recorder) Published(e shoal.PublishedEvent) {
-	m := e.Message // which refers to the broker's buffers
-	own := (&packets.Publish{TopicName: m.TopicName, Payload: m.Payload, Properties: m.Properties}).Clone()
-	m.TopicName, m.Payload, m.Properties = own.TopicName, own.Payload, own.Properties
-
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.records = append(r.records, record{Message: m})
+	r.records = append(r.records, record{Message: e.Message})
 	delete(r.routing, e.ClientID)
 	r.changed.WakeAll()
 }

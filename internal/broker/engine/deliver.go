@@ -140,7 +140,7 @@ func (b *Broker) deliver(batch *Batch, sub *Subscription, qos packets.QoS, rap b
 // other member of a shared group may get it.
 func (b *Broker) dropExpired(r *Routed, sub *Subscription) bool {
 	b.drops.Drop(metrics.DroppedEvent{
-		ClientID: sub.owner(), TopicName: r.Message().TopicName, QoS: r.QoS(),
+		ClientID: sub.owner(), TopicName: r.packet.TopicName, QoS: r.QoS(),
 		Reason: metrics.DropExpired,
 	})
 	return true
@@ -205,7 +205,7 @@ func (s *Session) deliverQoS0(batch *Batch, sub *Subscription, retain bool, ids 
 	}
 	if c == nil { // QoS 0 messages are not queued for disconnected clients
 		if share == "" && !naming.IsServerTopic(r.packet.TopicName) {
-			s.dropOffline(r.Message().TopicName)
+			s.dropOffline(r.packet.TopicName)
 		}
 		return false
 	}
@@ -257,7 +257,7 @@ func (s *Session) deliverQoS0(batch *Batch, sub *Subscription, retain bool, ids 
 			batch.passOver(reason)
 			return false
 		}
-		s.dropped(r.Message().TopicName, 0, reason)
+		s.dropped(r.packet.TopicName, 0, reason)
 		return false
 	}
 	if c.markDirty() {
@@ -290,7 +290,7 @@ func (s *Session) tooSlow(batch *Batch, share string) bool {
 		batch.dropReason = metrics.DropSlowConsumer
 		return false
 	}
-	s.dropSlow(batch.routed.Message().TopicName)
+	s.dropSlow(batch.routed.packet.TopicName)
 	return false
 }
 

@@ -148,7 +148,7 @@ func (batch *Batch) wakeFor(pairs []chunks.Pair) {
 	if !isQueued && b.sessions.sleepsUnrestricted(id) {
 		if r.isDroppedOffline() {
 			b.drops.Drop(metrics.DroppedEvent{
-				ClientID: strings.Clone(id), TopicName: r.Message().TopicName,
+				ClientID: id, TopicName: r.packet.TopicName,
 				Reason: metrics.DropOffline,
 			})
 		}

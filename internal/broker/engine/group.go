@@ -2,7 +2,6 @@ package engine
 
 import (
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -240,7 +239,7 @@ func (b *Broker) DropForGroup(batch *Batch) {
 		batch.MarkFullMembers()
 	}
 	b.drops.DropFor(why, batch.routed.QoS() > 0, metrics.DroppedEvent{
-		TopicName: strings.Clone(batch.routed.packet.TopicName), QoS: batch.routed.QoS(),
+		TopicName: batch.routed.packet.TopicName, QoS: batch.routed.QoS(),
 		Reason: reason,
 	})
 }

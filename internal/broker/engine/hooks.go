@@ -14,7 +14,8 @@ import (
 )
 
 // Hooks are the functions with which the engine calls the hooks of the application. A nil function
-// means that there is no such hook. The engine holds no lock while it calls them.
+// means that there is no such hook. The engine holds no lock while it calls them. The application
+// may keep all that their arguments refer to, so the engine never changes or reuses that memory.
 type Hooks struct {
 	// An interceptor returns its argument, perhaps changed, or an error to refuse it.
 	InterceptConnect func(context.Context, ClientInfo, *packets.Connect,
@@ -22,7 +23,7 @@ type Hooks struct {
 	InterceptSubscribe func(context.Context, ClientInfo, packets.Subscription,
 		[]packets.UserProperty) (packets.QoS, error)
 	// InterceptPublish changes the message in the packet instead, unless it returns an error. It
-	// returns the QoS for the subscribers. The application may keep what the packet refers to.
+	// returns the QoS for the subscribers.
 	InterceptPublish func(context.Context, ClientInfo, *packets.Publish) (packets.QoS, error)
 	InterceptDeliver func(_ context.Context, clientID string, _ Message) error
 	InterceptWill    func(context.Context, ClientInfo, Message) (Message, error)

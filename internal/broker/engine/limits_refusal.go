@@ -274,7 +274,7 @@ func (b *Broker) SetFullElsewhere(now *backpressure.Reports) {
 // dropRefused reports a message that was refused because of a limit. Its publisher still has it.
 func (b *Broker) dropRefused(publisher, topic string, qos packets.QoS, why limits.Cause) {
 	b.drops.RefuseFor(why, metrics.DroppedEvent{
-		ClientID: publisher, TopicName: strings.Clone(topic), QoS: qos,
+		ClientID: publisher, TopicName: topic, QoS: qos,
 		Reason: metrics.DropBacklogFull,
 	})
 }

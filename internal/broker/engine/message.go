@@ -20,6 +20,18 @@ type Message struct {
 	OnBehalfOf      string // the ClientID of a client whose message the application publishes
 	Durability      ack.Durability
 	needsSubscriber bool // see PublishRequest
+	isOwn           bool // see own
+}
+
+// own replaces the slices of m by copies, unless it has done so before. A hook may then keep the
+// message although its publisher reuses the slices.
+func (m *Message) own() {
+	if m.isOwn {
+		return
+	}
+	p := packets.Publish{Payload: m.Payload, Properties: m.Properties}
+	own := p.Clone()
+	m.Payload, m.Properties, m.isOwn = own.Payload, own.Properties, true
 }
 
 func (m *Message) size() int { return core.SizeOf(m.TopicName, m.Payload, &m.Properties) }

@@ -30,7 +30,7 @@ import (
 
 // handlePublish handles a PUBLISH (section 3.3 of the specification).
 func (c *Conn) handlePublish(batch *Batch, h packets.FixedHeader, body []byte) *connEnd {
-	p := &batch.pub
+	p := &batch.decoded
 	if err := p.Decode(h, body, c.version); err != nil {
 		return c.protocolEnd(err)
 	}
@@ -150,7 +150,12 @@ func (c *Conn) publish(batch *Batch, m *publication) *connEnd {
 		return c.refuseOrHold(batch, m, refusalUntil(why, errTenantFull, metrics.DropBacklogFull))
 	}
 
-	// Let the application change the message, or take it.
+	// Let the application change the message, or take it. It may keep what it gets, so the message
+	// leaves the read buffer first. A held message has left it already.
+	if m.heldSince == 0 && b.showsToApplication(m) {
+		p = batch.ownPacket(p)
+		m.packet = p
+	}
 	if !m.isPrepared && (b.hooks.InterceptPublish != nil || m.call.handle != nil) {
 		if r := c.prepare(batch, m); r != nil {
 			return c.refusePublish(batch, p, r)
@@ -163,7 +168,8 @@ func (c *Conn) publish(batch *Batch, m *publication) *connEnd {
 	}
 	m.isPrepared = true
 	if p.Retain && c.isUplink() {
-		core.LimitToUnseen(p.Properties.UserProperties, c.s.firstUnacknowledged)
+		list := &p.Properties.UserProperties
+		*list = core.LimitToUnseen(*list, c.s.firstUnacknowledged)
 		b.compareRetained(p, c.clientID)
 	}
 
@@ -196,6 +202,13 @@ func (c *Conn) publish(batch *Batch, m *publication) *connEnd {
 	b.route(batch)
 	c.published(p)
 	return nil
+}
+
+// showsToApplication reports whether code of the application gets a client's message while it is
+// being published.
+func (b *Broker) showsToApplication(m *publication) bool {
+	return b.hooks.InterceptPublish != nil || len(b.hooks.Published) > 0 || m.call.handle != nil ||
+		b.addsPropertiesTo(m.packet.TopicName)
 }
 
 // prepare gives a message to the interceptors, and then to its Handler.
@@ -325,10 +338,9 @@ func (c *Conn) awaitServing(batch *Batch) bool {
 	return c.b.cluster.AwaitServing(ctx) == nil && !c.mustCloseNow()
 }
 
-// intercept calls the interceptors with a copy of the packet, and replaces p by their result. The
-// exchange with the publisher keeps its QoS, so the QoS for the subscribers is returned.
+// intercept calls the interceptors, and replaces p by their result. The exchange with the publisher
+// keeps its QoS, so the QoS for the subscribers is returned.
 func (c *Conn) intercept(batch *Batch, p *packets.Publish) (packets.QoS, *refusal) {
-	batch.ownPacket(p)
 	topic := p.TopicName
 	ctx := c.context()
 	batch.enterHook()
@@ -505,6 +517,7 @@ func (c *Conn) published(p *packets.Publish) {
 // published calls the observers for a message that does not come from a connection.
 func (b *Broker) published(c ClientInfo, m *Message, will bool) {
 	for _, observe := range b.hooks.Published {
+		m.own()
 		b.guard.Call(func() { observe(c, *m, 0, will) })
 	}
 }

@@ -108,18 +108,14 @@ const handledTopic = ReservedPrefix + "handled"
 func (c *Conn) callHandler(batch *Batch, call handlerCall, p *packets.Publish, qos packets.QoS,
 ) (*ack.Pending, error) {
 	batch.Flush() // the handler may block
-	own := p.Clone()
-	if own.QoS == 0 {
-		own.PacketID = 0
-	}
 	answer := &HandlerAnswer{b: c.b, dropped: metrics.DroppedEvent{
-		ClientID: c.clientID, TopicName: own.TopicName, QoS: own.QoS,
+		ClientID: c.clientID, TopicName: p.TopicName, QoS: p.QoS,
 		Reason: metrics.DropIntercepted,
 	}}
 	err := call.handle(c.context(), strings.Clone(call.argument), c.info(), Message{
-		TopicName: own.TopicName, Payload: own.Payload, Properties: own.Properties,
-		QoS: qos, Retain: own.Retain, Publisher: c.clientID, User: c.principal.User(),
-	}, own.PacketID, answer)
+		TopicName: p.TopicName, Payload: p.Payload, Properties: p.Properties,
+		QoS: qos, Retain: p.Retain, Publisher: c.clientID, User: c.principal.User(),
+	}, p.PacketID, answer)
 	if err != nil {
 		return nil, err
 	}
@@ -159,10 +155,6 @@ func (b *Broker) handleLocal(ctx context.Context, m Message, answer *HandlerAnsw
 	if naming.IsServerTopic(topic) {
 		return true, access.ErrTopicOfServer
 	}
-	if answer != nil { // the Handler may keep the message after the caller has given up
-		p := publishOf(&m)
-		own := p.Clone()
-		m.Payload, m.Properties = own.Payload, own.Properties
-	}
+	m.own()
 	return true, call.handle(ctx, call.argument, ClientInfo{}, m, 0, answer)
 }

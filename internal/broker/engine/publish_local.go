@@ -201,9 +201,13 @@ func (b *Broker) batchFor(m *Message, publisher string) *Batch {
 
 // begin makes m the routed message.
 func (batch *Batch) begin(m *Message, publisher string) {
-	batch.pub = publishOf(m)
 	b := batch.b
-	if b.addsPropertiesTo(m.TopicName) {
+	addsProperties := b.addsPropertiesTo(m.TopicName)
+	if addsProperties {
+		m.own()
+	}
+	batch.pub = publishOf(m)
+	if addsProperties {
 		b.addProperties(batch, &batch.pub, cmp.Or(publisher, m.OnBehalfOf), m.User)
 	}
 	batch.routed.begin(&batch.pub, publisher, b.sessions.Peek(publisher), batch)

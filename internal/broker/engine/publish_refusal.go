@@ -1,8 +1,6 @@
 package engine
 
 import (
-	"strings"
-
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/limits"
@@ -47,7 +45,7 @@ func (c *Conn) refusePublish(batch *Batch, p *packets.Publish, r *refusal) *conn
 // dropOf returns the event for a drop or a refusal of the client's PUBLISH.
 func (c *Conn) dropOf(p *packets.Publish, reason metrics.DropReason) metrics.DroppedEvent {
 	return metrics.DroppedEvent{
-		ClientID: c.clientID, TopicName: strings.Clone(p.TopicName), QoS: p.QoS, Reason: reason,
+		ClientID: c.clientID, TopicName: p.TopicName, QoS: p.QoS, Reason: reason,
 	}
 }
 

@@ -28,7 +28,10 @@ type Batch struct {
 	// served: this node could accept messages at now; see serving.
 	served bool
 
-	pub packets.Publish // the decoded PUBLISH
+	// decoded is the client's PUBLISH. It refers to the read buffer, and the next packet overwrites
+	// its lists, so the application never gets any part of it.
+	decoded packets.Publish
+	pub     packets.Publish // any other message that is being published; see also ownPacket
 	// ownBody is the body or the payload of a packet that nothing will overwrite, or nil.
 	ownBody []byte
 
@@ -111,26 +114,30 @@ func (batch *Batch) publisher() uint64 {
 }
 
 // mayKeep reports whether a message may refer to payload instead of copying it. An interceptor may
-// have replaced the payload of the packet, and an observer gets it only on loan.
+// have replaced the payload of the packet.
 func (batch *Batch) mayKeep(payload []byte) bool {
 	body := batch.ownBody
 	return body != nil && len(payload) > len(body)/2 &&
-		&payload[len(payload)-1] == &body[len(body)-1] && len(batch.b.hooks.Published) == 0
+		&payload[len(payload)-1] == &body[len(body)-1]
 }
 
-// ownPacket gives p memory that nothing will overwrite, so that a hook may keep what p refers to.
-// The routed message then shares the payload, unless that would keep much else in memory.
-func (batch *Batch) ownPacket(p *packets.Publish) {
-	if payload := p.Payload; batch.mayKeep(payload) {
-		p.Payload = nil
-		*p = *p.Clone()
-		p.Payload = payload
-		return
+// ownPacket returns a copy of p that refers only to memory that nothing will overwrite, so that the
+// application may keep its contents. The routed message then shares the payload, unless that would
+// keep much else in memory.
+func (batch *Batch) ownPacket(p *packets.Publish) *packets.Publish {
+	own := &batch.pub
+	if batch.mayKeep(p.Payload) {
+		bare := *p
+		bare.Payload = nil
+		*own = *bare.Clone()
+		own.Payload = p.Payload
+		return own
 	}
-	*p = *p.Clone()
-	if len(p.Payload) > sizeOfPublish(p)/2 {
-		batch.ownBody = p.Payload
+	*own = *p.Clone()
+	if len(own.Payload) > sizeOfPublish(own)/2 {
+		batch.ownBody = own.Payload
 	}
+	return own
 }
 
 // updateClock updates the time.
@@ -200,7 +207,7 @@ func (batch *Batch) Release() {
 	batch.needsRoom = false
 	batch.leaseInDoubt = false
 	batch.ownBody = nil
-	batch.pub.Payload = nil
+	batch.decoded.Payload, batch.pub.Payload = nil, nil
 	batch.routed.Reset()
 	batch.matches = nil
 	batch.woken = nil

@@ -179,7 +179,7 @@ func (s *Session) takeFrom(subs matching, through uint64) int {
 func (batch *Batch) beginBroadcast(bc *fanout.Broadcast) {
 	r := &batch.routed
 	batch.recipients = fanout.ManyRecipients
-	p := publishOfShared(bc.Msg) // not batch.pub, into whose slices the next packet is decoded
+	p := publishOfShared(bc.Msg)
 	r.beginAgain(&p, bc.Msg, batch.nano)
 	r.target.FailoverIndex = bc.ReroutedAt
 	if batch.b.mayBeRepeated(bc) {

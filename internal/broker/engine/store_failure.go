@@ -2,7 +2,6 @@ package engine
 
 import (
 	"slices"
-	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/errs"
@@ -149,7 +148,7 @@ func (r *Routed) isQueuedFor(sub *Subscription) (queued bool) {
 func (b *Broker) dropUnstored(m *Message, publisher string) error {
 	err, why := b.storeRefusal()
 	b.drops.Drop(metrics.DroppedEvent{
-		ClientID: publisher, TopicName: strings.Clone(m.TopicName), QoS: m.QoS,
+		ClientID: publisher, TopicName: m.TopicName, QoS: m.QoS,
 		Reason: why,
 	})
 	return err

@@ -2,6 +2,7 @@ package monitor
 
 import (
 	"context"
+	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/guard"
 	"github.com/shoalmq/shoal/internal/base/metrics"
@@ -30,7 +31,8 @@ type DropsConfig struct {
 const mostEvents = 1 << 16
 
 // Drops belongs to one broker. Its methods may be called concurrently. Those that report never
-// block, and their callers may hold a session's lock.
+// block, and their callers may hold a session's lock. They copy the names that they keep, so an
+// event may refer to a read buffer.
 type Drops struct {
 	cfg    DropsConfig
 	events chan metrics.DroppedEvent // nil without observers
@@ -90,6 +92,7 @@ func (r *Drops) DropFor(why limits.Cause, acknowledged bool, e metrics.DroppedEv
 	if r.events == nil || !cfg.Wants(e) {
 		return
 	}
+	e.ClientID, e.TopicName = strings.Clone(e.ClientID), strings.Clone(e.TopicName)
 	select {
 	case r.events <- e:
 	default:

@@ -305,7 +305,7 @@ func (q *Queue) SendTo(work *engine.Batch, groups []string, onlyNode bool) {
 	if qos == 0 && q.qos0 > q.dropQoS0Above {
 		q.mu.Unlock()
 		q.forwarder.b.Drops().Drop(metrics.DroppedEvent{
-			TopicName: strings.Clone(r.Packet().TopicName),
+			TopicName: r.Packet().TopicName,
 			Reason:    metrics.DropPeerQueueFull,
 		})
 		return

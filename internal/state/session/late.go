@@ -57,12 +57,15 @@ func StateArrival(list []packets.UserProperty, arrived, now int64, to Peer) []pa
 
 // LimitToUnseen changes the time of a received message that was sent at once, so that it can only
 // lose against a value that its sender has not seen. unseen returns the earliest arrival among the
-// messages that the sender has not acknowledged, or the present time if there are none.
-func LimitToUnseen(list []packets.UserProperty, unseen func() int64) {
+// messages that the sender has not acknowledged, or the present time if there are none. The change
+// is made in a copy, because a hook may have kept list.
+func LimitToUnseen(list []packets.UserProperty, unseen func() int64) []packets.UserProperty {
 	if i := slices.IndexFunc(list, isSent); i >= 0 {
 		stated, _ := strconv.ParseInt(list[i].Value, 10, 64)
+		list = slices.Clone(list)
 		list[i].Value = formatMilli(max(stated, milliOf(unseen())-1))
 	}
+	return list
 }
 
 // WithoutSentTime returns the User Properties with which a received message is published.

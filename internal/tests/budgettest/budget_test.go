@@ -24,6 +24,7 @@ import (
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 	"github.com/shoalmq/shoal/internal/testkit/wire"
+	"github.com/shoalmq/shoal/packets"
 )
 
 // The present costs. Lower a figure when the code gets better; raise it only for a reason.
@@ -338,6 +339,24 @@ func TestAnInterceptorCostsNoCopyOfThePayload(t *testing.T) {
 	hook := shoal.WithHook(emptyInterceptor{})
 	withinBudget(t, startBroker(t, hook).copiesOfPayload(8<<20, 1, 1), 1.5)
 	withinBudget(t, startBroker(t, hook).copiesOfPayload(8000, 1000, 1), 1.15)
+}
+
+type emptyObserver struct{}
+
+func (emptyObserver) Published(shoal.PublishedEvent) {}
+
+func TestAllHooksShareOneCopyOfThePayload(t *testing.T) {
+	if alone.Rerun(t) {
+		return
+	}
+	hooks := []shoal.Option{
+		shoal.WithHook(emptyObserver{}), shoal.WithHook(emptyObserver{}),
+		shoal.WithHook(emptyInterceptor{}),
+		shoal.WithUserProperties([]string{"#"},
+			func(shoal.Message) []packets.UserProperty { return nil }),
+	}
+	withinBudget(t, startBroker(t, hooks...).copiesOfPayload(8<<20, 1, 1), 1.5)
+	withinBudget(t, startBroker(t, hooks...).copiesOfPayload(8000, 1000, 1), 1.15)
 }
 
 // copiesOfPayload returns the bytes that are allocated for a message, divided by its size.

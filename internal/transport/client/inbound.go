@@ -63,7 +63,8 @@ func (l *link) released(id uint16) {
 func (l *link) received(p *packets.Publish) {
 	c := l.c
 	if p.Retain {
-		session.LimitToUnseen(p.Properties.UserProperties, l.firstUnacknowledged)
+		list := &p.Properties.UserProperties
+		*list = session.LimitToUnseen(*list, l.firstUnacknowledged)
 	}
 	if p.QoS == 0 {
 		c.cfg.Receive(p, func(error) {})
