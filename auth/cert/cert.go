@@ -14,8 +14,8 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/acl"
-	"github.com/shoalmq/shoal/auth/internal/watch"
 	"github.com/shoalmq/shoal/auth/source"
+	"github.com/shoalmq/shoal/internal/base/watch"
 )
 
 // Field is a field of a certificate.

@@ -7,8 +7,8 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/shoalmq/shoal/auth/internal/watch"
 	"github.com/shoalmq/shoal/internal/base/textfile"
+	"github.com/shoalmq/shoal/internal/base/watch"
 	"github.com/shoalmq/shoal/internal/transport/revocation"
 )
 

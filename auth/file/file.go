@@ -17,10 +17,10 @@ import (
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/internal/userfile"
 	"github.com/shoalmq/shoal/auth/internal/userlimits"
-	"github.com/shoalmq/shoal/auth/internal/watch"
 	"github.com/shoalmq/shoal/auth/password"
 	"github.com/shoalmq/shoal/auth/source"
 	"github.com/shoalmq/shoal/internal/base/textfile"
+	"github.com/shoalmq/shoal/internal/base/watch"
 	"github.com/shoalmq/shoal/internal/broker/access"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/acl"
-	"github.com/shoalmq/shoal/auth/internal/watch"
+	"github.com/shoalmq/shoal/internal/base/watch"
 	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/packets"
 )

@@ -135,7 +135,7 @@ func driverOf(name string) string {
 // parts of authenticators and of bridges, which all of them share.
 var parts = []string{
 	"auth/acl", "auth/password", "auth/source", "auth/sqlsource", "auth/internal/userfile",
-	"auth/internal/sqlpool", "auth/internal/userlimits", "auth/internal/watch",
+	"auth/internal/sqlpool", "auth/internal/userlimits",
 	"bridge/document", "bridge/internal/delivery", "bridge/internal/expression",
 }
 
