@@ -96,20 +96,16 @@ func New(cfg Config) (*Authenticator, error) {
 	}
 	l.changed = a.InvalidateAll
 	if !cfg.NoWatch && len(cfg.CRLs) > 0 {
-		l.watcher, err = watch.Start(cfg.CRLs, cfg.Logger, func(isWhole func() bool) {
-			_ = l.reload(isWhole) // it logs
-		})
-		if err != nil {
-			return nil, errors.Join(fmt.Errorf("cert: %w", err), a.Close())
-		}
+		l.watcher = watch.Start(cfg.CRLs, watch.Interval, cfg.Logger, l.reload)
 	}
 	return &Authenticator{Authenticator: a, lists: l}, nil
 }
 
 // Reload reads the revocation lists again if they have changed. If one of them is invalid,
-// Reload logs and returns the error, and the previous lists remain in use. After a change, clients
-// with revoked certificates are disconnected.
-func (a *Authenticator) Reload() error { return a.lists.reload(watch.Always) }
+// Reload logs and returns the error, and the previous lists remain in use. It also returns an error
+// while a watched file is still being written. After a change, clients with revoked certificates
+// are disconnected.
+func (a *Authenticator) Reload() error { return a.lists.watcher.Now(a.lists.reload) }
 
 // certificates implements source.Source.
 type certificates struct {
@@ -123,7 +119,10 @@ var (
 )
 
 // Close implements io.Closer.
-func (c *certificates) Close() error { return c.lists.watcher.Close() }
+func (c *certificates) Close() error {
+	c.lists.watcher.Close()
+	return nil
+}
 
 // Rules implements source.Source. Certificates have no rules.
 func (*certificates) Rules(context.Context, *source.Subject) (*acl.List, error) { return nil, nil }

@@ -47,14 +47,14 @@
 //
 // # Changes
 //
-// The package watches the directories of the files, so that the files may be replaced, as
-// editors and Kubernetes do. If a new file is invalid or missing, this is logged, and the
-// previous contents remain in use.
+// The package checks the paths of the files four times a second. A file may therefore be edited in
+// place or replaced, and so may any directory or symbolic link on its path. If a new file is
+// invalid or missing, this is logged, and the previous contents remain in use.
 //
 // A file that is written in place is read when its writer has closed it, and it has not changed for
-// a second. Only Linux reports the close, so elsewhere the file is read after five seconds without
-// a change. A script that opens the file several times, with longer pauses, must write a new file
-// and rename it.
+// a second. Only Linux reports the close, and only for writers on the same machine. If the writer
+// is not known, the file is read after five seconds without a change. A script that opens the file
+// several times, with longer pauses, must write a new file and rename it.
 //
 // Connected clients get their new permissions at once. Clients whose user was removed, disabled, or
 // given another password are disconnected with Not authorized (0x87), and so are those that have

@@ -93,19 +93,15 @@ func New(cfg Config) (*Authenticator, error) {
 	}
 	a := &Authenticator{Authenticator: s, files: f}
 	if !cfg.NoWatch {
-		f.watcher, err = watch.Start(f.paths(), f.log, func(isWhole func() bool) {
-			_ = a.reload(isWhole) // it logs
-		})
-		if err != nil {
-			return nil, errors.Join(fmt.Errorf("file: %w", err), s.Close())
-		}
+		f.watcher = watch.Start(f.paths(), watch.Interval, f.log, a.reload)
 	}
 	return a, nil
 }
 
 // Reload reads the files again, if they have changed. If one of them is invalid, Reload logs and
-// returns the error, and the previous contents remain in use.
-func (a *Authenticator) Reload() error { return a.reload(watch.Always) }
+// returns the error, and the previous contents remain in use. It also returns an error while a
+// watched file is still being written.
+func (a *Authenticator) Reload() error { return a.files.watcher.Now(a.reload) }
 
 func (a *Authenticator) reload(isWhole func() bool) error {
 	changed, err := a.files.reload(isWhole)
@@ -176,7 +172,10 @@ func (f *files) UserExists(ctx context.Context, name string) (bool, error) {
 	return source.Has(ctx, f, name)
 }
 
-func (f *files) Close() error { return f.watcher.Close() }
+func (f *files) Close() error {
+	f.watcher.Close()
+	return nil
+}
 
 func (f *files) reload(isWhole func() bool) (changed bool, err error) {
 	f.mu.Lock()

@@ -93,12 +93,7 @@ func NewLedger(cfg LedgerConfig) (*Ledger, error) {
 		return nil, err
 	}
 	if !cfg.NoWatch {
-		l.watcher, err = watch.Start([]string{cfg.Path}, l.log, func(isWhole func() bool) {
-			_ = l.reload(isWhole) // it logs
-		})
-		if err != nil {
-			return nil, fmt.Errorf("file: %w", err)
-		}
+		l.watcher = watch.Start([]string{cfg.Path}, watch.Interval, l.log, l.reload)
 	}
 	return l, nil
 }
@@ -115,8 +110,9 @@ func (l *Ledger) use(data map[string]string) error {
 }
 
 // Reload reads the file again, if it has changed. If the file is invalid, Reload logs and returns
-// the error, and the previous contents remain in use.
-func (l *Ledger) Reload() error { return l.reload(watch.Always) }
+// the error, and the previous contents remain in use. It also returns an error while a watched file
+// is still being written.
+func (l *Ledger) Reload() error { return l.watcher.Now(l.reload) }
 
 func (l *Ledger) reload(isWhole func() bool) error {
 	hearers, err := l.readAgain(isWhole)
@@ -159,7 +155,8 @@ func (l *Ledger) OnChange(fn func()) {
 // Close stops watching the file. It may be called more than once.
 func (l *Ledger) Close() error {
 	l.link.Close()
-	return l.watcher.Close()
+	l.watcher.Close()
+	return nil
 }
 
 // entered is the Data of a Principal. It has the values of the client that rules refer to, the

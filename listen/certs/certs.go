@@ -3,18 +3,17 @@ package certs
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"crypto/tls"
-	"errors"
 	"fmt"
 	"log/slog"
 	"os"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/base/textfile"
+	"github.com/shoalmq/shoal/internal/base/watch"
 )
 
 // Files are the names of the files for a listener's TLS configuration, and its versions and
@@ -55,7 +54,8 @@ func (f *Files) paths() []string {
 type Certificates struct {
 	files   Files
 	current atomic.Pointer[versions]
-	read    atomic.Value // string: sizes and times of the files that current was read from
+	read    atomic.Value                  // string: the checksum of the files that current was read from
+	watcher atomic.Pointer[watch.Watcher] // nil unless Watch runs
 }
 
 // Load reads the files.
@@ -83,16 +83,40 @@ func (c *Certificates) Config() *tls.Config {
 // Current returns the current configuration, which must not be changed.
 func (c *Certificates) Current() *tls.Config { return c.current.Load().now() }
 
-// Reload reads the files again, and reports whether they have changed. If there is an error,
-// the previous configuration remains in use.
+// Reload reads the files again, and reports whether they have changed. If there is an error, the
+// previous configuration remains in use. While [Certificates.Watch] runs, a file that is still
+// being written is an error too.
 func (c *Certificates) Reload() (changed bool, err error) {
-	state, err := c.state()
-	if err != nil {
-		return false, err
+	err = c.watcher.Load().Now(func(isWhole func() bool) (err error) {
+		_, changed, err = c.reload(isWhole)
+		return err
+	})
+	return changed, err
+}
+
+// reload is a watch.Reload that also returns the checksum of the files.
+func (c *Certificates) reload(isWhole func() bool) (sum string, changed bool, err error) {
+	var v *versions
+	sum, err = c.files.checksum()
+	if err == nil {
+		v, err = c.load()
 	}
+	if !isWhole() {
+		return sum, false, nil
+	}
+	if err != nil {
+		return sum, false, err
+	}
+	c.current.Store(v)
+	before := c.read.Swap(sum)
+	return sum, before != nil && before != sum, nil
+}
+
+// load returns the configuration that the files have now.
+func (c *Certificates) load() (*versions, error) {
 	pair, err := textfile.ReadKeyPair(c.files.Cert, c.files.Key)
 	if err != nil {
-		return false, fmt.Errorf("certs: %s and %s: %w", c.files.Cert, c.files.Key, err)
+		return nil, fmt.Errorf("certs: %s and %s: %w", c.files.Cert, c.files.Key, err)
 	}
 	config := &tls.Config{ //nolint:gosec // the program may need old versions
 		Certificates: []tls.Certificate{pair}, NextProtos: []string{"mqtt", "http/1.1"},
@@ -102,63 +126,56 @@ func (c *Certificates) Reload() (changed bool, err error) {
 	for _, path := range c.files.Others {
 		other, err := textfile.ReadKeyPair(path, path)
 		if err != nil {
-			return false, fmt.Errorf("certs: %s, which needs a certificate and its key: %w", path, err)
+			return nil, fmt.Errorf("certs: %s, which needs a certificate and its key: %w", path, err)
 		}
 		config.Certificates = append(config.Certificates, other)
 	}
 	if err := checkHandshake(config); err != nil {
-		return false, fmt.Errorf("certs: %s: %w", c.files.Cert, err)
+		return nil, fmt.Errorf("certs: %s: %w", c.files.Cert, err)
 	}
 	if err := c.files.askClients(config); err != nil {
-		return false, fmt.Errorf("certs: %w", err)
+		return nil, fmt.Errorf("certs: %w", err)
 	}
 	v := &versions{plain: config}
 	if err := c.files.staple(v); err != nil {
-		return false, fmt.Errorf("certs: %w", err)
+		return nil, fmt.Errorf("certs: %w", err)
 	}
-	changed = c.read.Load() != nil && c.read.Load() != state
-	c.current.Store(v)
-	c.read.Store(state)
-	return changed, nil
+	return v, nil
 }
 
-// state returns the sizes and times of the files, which show changes without reading the files.
-func (c *Certificates) state() (string, error) {
-	var b strings.Builder
-	var errs []error
-	for _, path := range c.files.paths() {
-		info, err := os.Stat(path)
+// checksum returns a hash of the contents of all files.
+func (f *Files) checksum() (string, error) {
+	hash := sha256.New()
+	for _, path := range f.paths() {
+		data, err := os.ReadFile(path) //nolint:gosec // the operator has named the file
 		if err != nil {
-			errs = append(errs, fmt.Errorf("certs: %w", err))
-			continue
+			return "", fmt.Errorf("certs: %w", err)
 		}
-		// Writing to a Builder does not fail.
-		_, _ = fmt.Fprint(&b, path, info.Size(), info.ModTime().UnixNano(), ";")
+		_, _ = fmt.Fprintf(hash, "%d:%s", len(data), data) // writing to a hash does not fail
 	}
-	return b.String(), errors.Join(errs...)
+	return string(hash.Sum(nil)), nil
 }
 
 // Watch checks the files at the given interval until ctx ends, and reloads them when they have
-// changed. It logs errors once for each change.
+// changed and their writers have finished. It logs errors once for each change.
 func (c *Certificates) Watch(ctx context.Context, interval time.Duration, log *slog.Logger) {
-	tick := time.NewTicker(interval)
-	defer tick.Stop()
 	failed := ""
-	for syncx.Await(ctx, tick.C) == nil {
-		state, err := c.state()
-		if err == nil && state == c.read.Load() {
-			failed = ""
-			continue
-		}
-		if err == nil {
-			_, err = c.Reload()
-		}
+	w := watch.Start(c.files.paths(), interval, log, func(isWhole func() bool) error {
+		sum, changed, err := c.reload(isWhole)
 		switch {
 		case err == nil:
-			log.Info("certificates renewed", "cert", c.files.Cert)
-		case err.Error()+state != failed:
-			failed = err.Error() + state
+			failed = ""
+			if changed {
+				log.Info("certificates renewed", "cert", c.files.Cert)
+			}
+		case err.Error()+sum != failed:
+			failed = err.Error() + sum
 			log.Error("certificates were not reloaded; the previous ones remain in use", "error", err)
 		}
-	}
+		return err
+	})
+	defer w.Close()
+	c.watcher.Store(w)
+	defer c.watcher.CompareAndSwap(w, nil)
+	<-ctx.Done()
 }

@@ -1,147 +1,204 @@
-// Package watch tells an authenticator when its files may have changed, and their writers have
-// finished. A file that is half written is often valid, and lacks users or rules.
+// Package watch calls a function when files have changed and their writers have finished. A file
+// that is half written is often valid, and lacks users, rules or revoked certificates.
+//
+// A Watcher finds changes by looking the paths up at regular intervals. Notifications of the
+// system would be tied to one directory or file, and would miss a change of a symbolic link, a
+// mount or a parent directory, as well as a change by another machine. They only serve to tell
+// whether a writer has finished; see writers.
 package watch
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
-	"path/filepath"
-	"slices"
+	"os"
 	"sync"
 	"time"
-
-	"github.com/fsnotify/fsnotify"
 )
 
 const (
-	// settle is the time between a change in a directory and the reading of its files.
-	settle = 100 * time.Millisecond
-	// slowWriter is how long a file may be open for writing before that is logged.
+	// Interval is the usual time between two looks at the files.
+	Interval = 250 * time.Millisecond
+	// afterClose is how long a file must stay unchanged after its writer has closed it, because a
+	// script may close it after each line.
+	afterClose = time.Second
+	// afterChange is how long it must stay unchanged if nothing is known about its writer.
+	afterChange = 5 * time.Second
+	// retryPause is the time after which a reload that has failed is repeated.
+	retryPause = 5 * time.Second
+	// slowWriter is how long a change may wait before that is logged.
 	slowWriter = time.Minute
 )
 
-// Watcher calls a function after changes in the directories of files. It watches the directories
-// and not the files, because files are usually replaced and not written.
+// Reload reads the files and applies them. It must call isWhole after it has read them. If that
+// returns false, a writer has come in between, and Reload must discard what it has read.
+type Reload func(isWhole func() bool) error
+
+// writerState is what the system says about the writer of a file.
+type writerState uint8
+
+const (
+	unknown writerState = iota
+	writing
+	closed
+	renamed // the file has got its name when it was complete
+)
+
+// Watcher watches some files. Its methods may be called concurrently, and on a nil Watcher.
 type Watcher struct {
-	paths   []string // also those to which symbolic links lead
-	notify  *fsnotify.Watcher
 	writers *writers
-	done    chan struct{}
-	once    sync.Once
+	stop    context.CancelFunc
+	wg      sync.WaitGroup
+
+	// Only the goroutine of the Watcher uses these.
+	files        []file
+	waitingSince time.Time // zero while no change is waiting
+	retryAt      time.Time
+
+	paths []string // never changed
 }
 
-// Start starts to watch. It also calls reload once soon, for a change since the files were read.
-//
-// reload must call isWhole after it has read the files. If that returns false, a writer has come in
-// between. reload must then discard what it has read, and is called again later.
-func Start(paths []string, log *slog.Logger, reload func(isWhole func() bool)) (*Watcher, error) {
-	n, err := fsnotify.NewWatcher()
-	if err != nil {
-		return nil, fmt.Errorf("watch for changes (Config.NoWatch does without): %w", err)
-	}
-	w := &Watcher{notify: n, done: make(chan struct{})}
-	for _, p := range paths {
-		if err := w.add(p); err != nil {
-			const format = "watch %s for changes (Config.NoWatch does without): %w"
-			return nil, errors.Join(fmt.Errorf(format, filepath.Dir(p), err), n.Close())
-		}
-	}
-	if w.writers, err = watchWriters(w.paths); err != nil {
-		return nil, errors.Join(
-			fmt.Errorf("watch for writers (Config.NoWatch does without): %w", err), n.Close())
-	}
-	go w.run(log, reload)
-	return w, nil
+type file struct {
+	path      string
+	seen      os.FileInfo // nil if the file could not be opened
+	changedAt time.Time   // when the last change was noticed; zero once that has been applied
 }
 
-// Always is the argument isWhole for a reload that the application has asked for.
-func Always() bool { return true }
-
-// add watches the directory of a file. It also watches that of a link's target if it can.
-func (w *Watcher) add(path string) error {
-	dir, err := resolve(filepath.Dir(path))
-	if err != nil {
-		return err
+// Start starts to watch, and looks at the files at an interval. It also calls reload once soon, for
+// a change since the files were read. A reload that returns an error is repeated, unless a file is
+// missing.
+func Start(paths []string, interval time.Duration, log *slog.Logger, reload Reload) *Watcher {
+	now := time.Now()
+	w := &Watcher{paths: paths, writers: watchWriters(paths), waitingSince: now}
+	for _, path := range paths {
+		w.files = append(w.files, file{path, stat(path), now})
 	}
-	path = filepath.Join(dir, filepath.Base(path))
-	w.paths = append(w.paths, path)
-	target, err := resolve(path)
-	if err == nil && target != path && w.notify.Add(filepath.Dir(target)) == nil {
-		w.paths = append(w.paths, target)
-	}
-	return w.notify.Add(dir)
+	var ctx context.Context
+	ctx, w.stop = context.WithCancel(context.Background())
+	w.wg.Go(func() { w.run(ctx, interval, log, reload) })
+	return w
 }
 
-func resolve(path string) (string, error) {
-	path, err := filepath.Abs(path)
-	if err != nil {
-		return "", err
-	}
-	return filepath.EvalSymlinks(path)
-}
-
-func (w *Watcher) run(log *slog.Logger, reload func(isWhole func() bool)) {
-	defer close(w.done)
+func (w *Watcher) run(ctx context.Context, interval time.Duration, log *slog.Logger,
+	reload Reload,
+) {
 	defer w.writers.close()
-	due := time.After(settle) // nil while no change is waiting
-	var openFor time.Duration
+	var warnedFor time.Time
 	for {
+		pause := interval
+		if !w.waitingSince.IsZero() {
+			pause = min(interval, Interval)
+		}
 		select {
-		case e, ok := <-w.notify.Events:
-			if !ok {
-				return
-			}
-			w.writers.poll() // so that its queue does not overflow
-			if e.Has(fsnotify.Write) && slices.Contains(w.paths, e.Name) {
-				due = time.After(afterWrite)
-			} else if due == nil { // other files, such as a log, may never stop changing
-				due = time.After(settle)
-			}
-		case err, ok := <-w.notify.Errors:
-			if !ok {
-				return
-			}
-			log.LogAttrs(context.Background(), slog.LevelWarn,
-				"changes of files may have been missed",
-				slog.Any("error", err))
-			due = time.After(afterWrite)
-		case <-due:
-			if w.reloadWhole(reload) {
-				due, openFor = nil, 0
-				continue
-			}
-			due = time.After(settle)
-			if openFor += settle; openFor == slowWriter {
-				log.Warn("a changed file is not applied until the process that writes it closes it",
-					"files", w.paths)
-			}
+		case <-ctx.Done():
+			return
+		case <-time.After(pause):
+		}
+		w.look()
+		switch {
+		case w.waitingSince.IsZero() || time.Now().Before(w.retryAt):
+		case w.areFinished():
+			w.apply(reload)
+		case time.Since(w.waitingSince) >= slowWriter && !warnedFor.Equal(w.waitingSince):
+			warnedFor = w.waitingSince
+			log.Warn("a changed file is not applied until the process that writes it closes it",
+				"files", w.paths)
 		}
 	}
 }
 
-// reloadWhole calls reload unless a file is being written, and reports whether it has got whole
-// files.
-func (w *Watcher) reloadWhole(reload func(isWhole func() bool)) bool {
-	if w.writers.poll(); w.writers.isAnyOpen() {
-		return false
+// look reports whether a file has changed since the last look.
+func (w *Watcher) look() (hasChanged bool) {
+	for i := range w.files {
+		f := &w.files[i]
+		if info := stat(f.path); !isSame(info, f.seen) {
+			f.seen, f.changedAt = info, time.Now()
+			hasChanged = true
+		}
 	}
+	w.writers.update() // afterwards, so that it knows at least the writes that were seen
+	if hasChanged {
+		w.retryAt = time.Time{}
+		if w.waitingSince.IsZero() {
+			w.waitingSince = time.Now()
+		}
+	}
+	return hasChanged
+}
+
+func isSame(a, b os.FileInfo) bool {
+	if a == nil || b == nil {
+		return a == b
+	}
+	return os.SameFile(a, b) && a.Size() == b.Size() && a.Mode() == b.Mode() &&
+		a.ModTime().Equal(b.ModTime()) && hasSameChangeTime(a, b)
+}
+
+// areFinished reports whether all files that have changed are complete, as far as that is known.
+func (w *Watcher) areFinished() bool {
+	for _, f := range w.files {
+		if f.changedAt.IsZero() {
+			continue
+		}
+		state, quiet := w.writers.stateOf(f.path), time.Since(f.changedAt)
+		if state == writing || state == closed && quiet < afterClose ||
+			state == unknown && quiet < afterChange {
+			return false
+		}
+	}
+	return true
+}
+
+func (w *Watcher) apply(reload Reload) {
 	isWhole := true
-	reload(func() bool {
-		isWhole = !w.writers.poll()
+	err := reload(func() bool {
+		isWhole = !w.look() && w.areFinished()
 		return isWhole
 	})
-	return isWhole
+	if !isWhole {
+		return
+	}
+	isAnyMissing := false
+	for i := range w.files {
+		f := &w.files[i]
+		f.changedAt = time.Time{}
+		isAnyMissing = isAnyMissing || f.seen == nil
+	}
+	w.writers.forgetFinished()
+	if err != nil && !isAnyMissing {
+		w.retryAt = time.Now().Add(retryPause)
+	} else {
+		w.waitingSince = time.Time{}
+	}
 }
 
-// Close stops the watcher and waits until it has stopped. w may be nil, and Close may be called
-// more than once.
-func (w *Watcher) Close() (err error) {
+// Now calls reload for an operator or an application that asks for it, without waiting. It returns
+// an error if a writer is known to have a file open. The Watcher then applies that file later.
+func (w *Watcher) Now(reload Reload) error {
 	if w == nil {
-		return nil
+		return reload(func() bool { return true })
 	}
-	w.once.Do(func() { err = w.notify.Close() })
-	<-w.done
+	var unfinished error
+	err := reload(func() bool {
+		w.writers.update()
+		for _, path := range w.paths {
+			if w.writers.stateOf(path) == writing {
+				unfinished = fmt.Errorf("%s is still being written, and is applied when it is closed",
+					path)
+			}
+		}
+		return unfinished == nil
+	})
+	if unfinished != nil {
+		return unfinished
+	}
 	return err
+}
+
+// Close stops the Watcher and waits until it has stopped. It may be called more than once.
+func (w *Watcher) Close() {
+	if w != nil {
+		w.stop()
+		w.wg.Wait()
+	}
 }

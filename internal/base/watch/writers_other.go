@@ -2,16 +2,25 @@
 
 package watch
 
-import "time"
+import "os"
 
-// afterWrite is how long a file that is written in place must stay unchanged. It is long, because
-// these systems do not report that a file is closed.
-const afterWrite = 5 * time.Second
-
+// writers knows nothing, because these systems do not report that a file is closed.
 type writers struct{}
 
-func watchWriters([]string) (*writers, error) { return new(writers), nil }
+func watchWriters([]string) *writers { return new(writers) }
 
-func (*writers) poll() bool      { return false }
-func (*writers) isAnyOpen() bool { return false }
-func (*writers) close()          {}
+func (*writers) update()                    {}
+func (*writers) stateOf(string) writerState { return unknown }
+func (*writers) forgetFinished()            {}
+func (*writers) close()                     {}
+
+// stat returns nil if the file is missing.
+func stat(path string) os.FileInfo {
+	info, err := os.Stat(path)
+	if err != nil {
+		return nil
+	}
+	return info
+}
+
+func hasSameChangeTime(_, _ os.FileInfo) bool { return true }

@@ -18,7 +18,7 @@ import (
 )
 
 // certificateInterval is the interval at which the files of certificates are checked for changes.
-const certificateInterval = 5 * time.Second
+const certificateInterval = time.Second
 
 // watch starts goroutines that run until ctx ends: they reload certificates when their files
 // change, reload the configuration at each SIGHUP, follow the memory limit of the container, and
