@@ -163,7 +163,7 @@ func formatOfWill(t *testing.T, f *formattest.File) {
 	}
 	w.message.Properties.MessageExpiryInterval = packets.Some[uint32](303)
 	formattest.Full(t, &w.message, "Message.Publisher", "Message.Durability",
-		"Message.needsSubscriber", "Message.OnBehalfOf", "Message.User")
+		"Message.needsSubscriber", "Message.isOwn", "Message.OnBehalfOf", "Message.User")
 	op := w.op(304)
 	f.Op("will of a single broker", op.Space, op.Key, op.Value)
 	read, err := New(Config{}).RestoreWill("", 0, f.Bytes("will", EncodeWill(w, NeverExpires)), 0)
