@@ -14,8 +14,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/cluster/clustertest"
-	"github.com/shoalmq/shoal/internal/base/release"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 )
 
@@ -106,11 +104,9 @@ func (w *world) runFor(d time.Duration, node int, s shoal.Service) {
 	assert.NoError(w.t, w.broker(node).RunService(ctx, s))
 }
 
-func previousLevel(int) (oldest, newest int) { return release.OldestLevel, release.OldestLevel }
-
 func TestServiceLeavesTheSubscriptionWithItsNameAlone(t *testing.T) {
 	longtest.SingleIfQuick(t)
-	test := func(t *testing.T, w *world) {
+	everywhere(t, setup{}, func(t *testing.T, w *world) {
 		var calls, running atomic.Int32
 		require.NoError(t, w.job(0).Close())
 		sent := publishReadings(t, w.broker(1), 3)
@@ -123,10 +119,6 @@ func TestServiceLeavesTheSubscriptionWithItsNameAlone(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, uint32(math.MaxUint32), session.SessionExpiryInterval)
 		require.Equal(t, sent, payloadsOf(t, w.job(2)))
-	}
-	everywhere(t, setup{}, test)
-	t.Run("during an upgrade", func(t *testing.T) {
-		inCluster(t, setup{cluster: []clustertest.Option{clustertest.WithLevels(previousLevel)}}, test)
 	})
 }
 
@@ -142,41 +134,6 @@ func TestServiceAndSubscriptionWithOneNameRunTogether(t *testing.T) {
 		require.NoError(t, w.broker(0).DeleteConsumer(t.Context(), "subscription/job"))
 		require.EqualValues(t, 1, running.Load())
 		require.EqualValues(t, 1, calls.Load())
-	})
-}
-
-// A node of 0.10 runs a service while it has the durable subscription with the service's name.
-func TestServiceExcludesThePreviousRelease(t *testing.T) {
-	longtest.Only(t, "it simulates a cluster for a long time")
-	synctest.Test(t, func(t *testing.T) {
-		w := threeWith(t, func(int) []shoal.Option { return nil }, clustertest.WithDisk(),
-			clustertest.WithLevels(func(node int) (int, int) {
-				if node == 0 {
-					return previousLevel(node)
-				}
-				return release.OldestLevel, release.FormatLevel
-			}))
-		var calls, running atomic.Int32
-		oldLock := w.job(0)
-		go w.runFor(2*time.Minute, 1, onceJob(&calls, &running))
-		time.Sleep(20 * time.Second)
-		require.Zero(t, calls.Load())
-
-		require.NoError(t, oldLock.Remove())
-		time.Sleep(2 * time.Second)
-		require.EqualValues(t, 1, running.Load())
-		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
-		defer cancel()
-		_, err := w.broker(0).Subscribe(ctx, []string{"r/#"}, shoal.SubscribeOptions{Name: "job"})
-		require.ErrorIs(t, err, context.DeadlineExceeded)
-
-		w.cluster.Stop(0)
-		w.cluster.Upgrade(0, release.OldestLevel, release.FormatLevel)
-		w.cluster.Restart(0)
-		time.Sleep(10 * time.Second)
-		require.NoError(t, w.job(1).Close(), "the name is free after the upgrade")
-		require.EqualValues(t, 1, running.Load())
-		require.EqualValues(t, 1, calls.Load(), "the end of the upgrade does not interrupt it")
 	})
 }
 

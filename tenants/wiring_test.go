@@ -401,7 +401,7 @@ func TestStatusNamesTheNodesThatAreNotUpgraded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeWith(t, func(int) []shoal.Option { return nil },
 			clustertest.WithLevels(func(node int) (int, int) {
-				return release.OldestLevel, min(release.OldestLevel+node, release.FormatLevel)
+				return 1, min(release.FormatLevel-1+node, release.FormatLevel)
 			}))
 		_, warnings := statusOf(t, w.broker(1))
 		require.Contains(t, warnings, "an earlier release runs on c01: finish the upgrade")

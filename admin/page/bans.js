@@ -74,7 +74,7 @@ export function addBan(client) {
       throw new Error("Nothing is banned yet. Check whom the ban hits, and then confirm it.");
     }
     const ban = await api("POST /bans", { ...named(), seconds: Number(seconds), reason, replace: !!replaces || undefined });
-    return `The ban is in effect ${terms(ban)}. ${ban.effect?.summary ?? ""}`; // a node of an earlier version tells no effect
+    return `The ban is in effect ${terms(ban)}. ${ban.effect.summary}`;
   });
   preview();
 }

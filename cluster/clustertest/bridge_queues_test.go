@@ -518,13 +518,12 @@ func TestQueuesOfABridgeAreInABackup(t *testing.T) {
 	})
 }
 
-func TestQueuesOfABridgeOutliveARollingUpgrade(t *testing.T) {
+func TestQueuesOfABridgeOutliveARollingRestart(t *testing.T) {
 	longtest.Only(t, "it restarts each node")
 	synctest.Test(t, func(t *testing.T) {
 		q := &queuing{t: t, down: -1}
 		q.queues.Store(new(discardingQueues()))
 		q.cluster = clustertest.New(t, 3, clustertest.WithDisk(),
-			clustertest.WithLevels(func(int) (oldest, newest int) { return 10, 10 }),
 			clustertest.WithBroker(func(int) []shoal.Option {
 				return []shoal.Option{shoal.WithAnonymous(), shoal.WithBridge(queuingBridge{q})}
 			}))
@@ -534,7 +533,6 @@ func TestQueuesOfABridgeOutliveARollingUpgrade(t *testing.T) {
 				q.setActive(nil)
 			}
 			q.cluster.Stop(i)
-			q.cluster.Upgrade(i, 10, 11)
 			q.cluster.Restart(i)
 			time.Sleep(5 * time.Second)
 		}

@@ -121,3 +121,23 @@ func TestBackupHasTheLevelOfItsCluster(t *testing.T) {
 		}))
 	}
 }
+
+// The nodes of the previous release could not read the messages of such a backup.
+func TestBackupOfTheNewestLevelIsRefusedDuringAnUpgrade(t *testing.T) {
+	if release.OldestLevel == release.FormatLevel {
+		t.Skip("the previous release has the same format level")
+	}
+	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
+		single, err := shoal.New(shoal.WithAnonymous())
+		require.NoError(t, err)
+		require.NoError(t, single.Start(t.Context()))
+		var file bytes.Buffer
+		_, err = single.Backup(t.Context(), &file, shoal.BackupOptions{})
+		require.NoError(t, err)
+		require.NoError(t, single.Shutdown(t.Context()))
+		_, err = c.Node(1).Broker().Restore(t.Context(), &file, shoal.BackupOptions{KeepSessions: true})
+		require.ErrorContains(t, err, "upgrade all nodes first")
+	}, clustertest.WithLevels(func(node int) (int, int) {
+		return release.OldestLevel, min(release.OldestLevel+node, release.FormatLevel)
+	}))
+}

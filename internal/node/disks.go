@@ -23,8 +23,8 @@ import (
 // fill up, which stops nobody but the witness.
 
 const (
-	// roomRequest has the space of the sender's disk in bytes, 0 if there is none. From format
-	// level 11 on, the result of limits.Backlog.OwnRoom follows, which earlier releases ignore.
+	// roomRequest has the space of the sender's disk in bytes, 0 if there is none, and then the
+	// result of limits.Backlog.OwnRoom.
 	roomRequest = "room"
 	// littleRoom is more than a cluster fills between two checks of a large disk.
 	littleRoom   = 2 << 30
@@ -108,10 +108,7 @@ func (n *clusterNode) awaitDiskCheck(pause time.Duration, room int64) bool {
 
 func (n *clusterNode) hearRoom(_ context.Context, from string, request []byte) ([]byte, error) {
 	r := codec.NewReader(request)
-	room, forQueues := r.Uint(), uint64(math.MaxInt64)
-	if r.More() {
-		forQueues = min(r.Uint(), forQueues)
-	}
+	room, forQueues := r.Uint(), min(r.Uint(), math.MaxInt64)
 	if r.Err() == nil {
 		n.limitBacklog(from, int64(min(room, littleRoom)), int64(forQueues))
 	}

@@ -5,7 +5,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/base/release"
 	"github.com/shoalmq/shoal/internal/store/kv"
 	"github.com/shoalmq/shoal/internal/store/lease"
 )
@@ -30,9 +29,6 @@ type storeRuns struct {
 	keptAt, outdatedSince time.Time
 }
 
-// recordsRuns reports whether the cluster keeps the record up to date.
-func (s *storeLease) recordsRuns() bool { return s.n.HasLevel(release.FormatLevel) }
-
 func (s *storeLease) compareRuns(ctx context.Context) (lease.RunsState, error) {
 	began := s.n.b.Nano()
 	state, err := lease.CompareRuns(ctx, s.n.SharedWriter().Store())
@@ -49,7 +45,7 @@ func (s *storeLease) compareRuns(ctx context.Context) (lease.RunsState, error) {
 // mayHaveGoneBack reports whether the store may lack writes of a session that has been without an
 // owner since a time.
 func (s *storeLease) mayHaveGoneBack(ctx context.Context, since int64) (bool, error) {
-	if s == nil || !s.recordsRuns() {
+	if s == nil {
 		return false, nil
 	}
 	recently := s.n.b.Nano() - int64(lease.Interval)
@@ -88,7 +84,7 @@ func (s *storeLease) keepRuns(ctx context.Context) {
 
 // mayRecordRuns reports whether the sessions of an earlier cluster have been read.
 func (s *storeLease) mayRecordRuns() bool {
-	return s.n.IsUp() && s.recordsRuns() && s.n.State().Store().Restored
+	return s.n.IsUp() && s.n.State().Store().Restored
 }
 
 // recordRuns writes the record. If that fails, the next call of keepRuns repeats it.

@@ -21,10 +21,8 @@ import (
 	"github.com/shoalmq/shoal/bridge/mqtt"
 	messagerules "github.com/shoalmq/shoal/bridge/rules"
 	"github.com/shoalmq/shoal/bridge/rules/spec"
-	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/hook/delayed"
 	"github.com/shoalmq/shoal/hook/origin"
-	"github.com/shoalmq/shoal/internal/base/release"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/streams"
 )
@@ -275,34 +273,6 @@ func TestStreamsKeepTheUserAndTheID(t *testing.T) {
 		read := collect(t, history.Read(t.Context(), "s", streams.Query{}))
 		require.Len(t, read, 1)
 		require.Equal(t, []any{live.ID(), "anna"}, []any{read[0].ID(), read[0].User})
-	})
-}
-
-// A node of the previous release cannot read a message with a user.
-func TestUsersAreKeptOnceTheUpgradeIsComplete(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		const old = release.OldestLevel
-		c := clustertest.New(t, 3, clustertest.WithDisk(),
-			clustertest.WithBroker(func(int) []shoal.Option { return withRules()() }),
-			clustertest.WithLevels(func(i int) (int, int) { return old, old + min(i, 1) }))
-		w := &operated{t: t, cluster: c}
-		sub := durable(t, w.node(2), "t")
-		w.connect(1, "c", user("anna")).Publish(1, "t", "during")
-		require.Empty(t, takeMessage(t, sub).User)
-
-		var backup bytes.Buffer
-		_, err := startSingle(t, shoal.WithAnonymous()).single.Backup(t.Context(), &backup,
-			shoal.BackupOptions{})
-		require.NoError(t, err)
-		_, err = w.node(1).Restore(t.Context(), &backup, shoal.BackupOptions{KeepSessions: true})
-		require.ErrorContains(t, err, "upgrade all nodes first")
-
-		c.Stop(0)
-		c.Upgrade(0, old, release.FormatLevel)
-		c.Restart(0)
-		time.Sleep(5 * time.Second)
-		w.connect(1, "c", user("anna")).Publish(1, "t", "after")
-		require.Equal(t, "anna", takeMessage(t, sub).User)
 	})
 }
 

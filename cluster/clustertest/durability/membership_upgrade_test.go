@@ -55,18 +55,19 @@ lines:
 // The level of the cluster increases when the last node was upgraded, and not before. No message is
 // lost, and no QoS 2 message is delivered twice.
 func TestRollingUpgrade(t *testing.T) {
+	const old = release.FormatLevel - 1
 	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
 		l := startLoad(t, c, longtest.Or(t, 200*time.Millisecond, 50*time.Millisecond))
 		for i := range c.Nodes() {
 			time.Sleep(2 * time.Second)
 			for k := range c.Nodes() {
-				require.Equal(t, release.OldestLevel, c.Node(k).Status().Level)
+				require.Equal(t, old, c.Node(k).Status().Level)
 			}
 			c.Stop(i)
 			// All running nodes may be new. The level still waits for the one that is down.
 			time.Sleep(2 * time.Second)
-			require.Equal(t, release.OldestLevel, c.Node((i+1)%3).Status().Level)
-			c.Upgrade(i, release.OldestLevel, release.FormatLevel)
+			require.Equal(t, old, c.Node((i+1)%3).Status().Level)
+			c.Upgrade(i, old, release.FormatLevel)
 			c.Restart(i)
 		}
 		for i := range c.Nodes() {
@@ -80,7 +81,7 @@ func TestRollingUpgrade(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		l.end()
 	}, clustertest.WithConfig(func(_ int, c *cluster.Config) { c.SnapshotEntries = 200 }),
-		clustertest.WithLevels(func(int) (int, int) { return 1, release.OldestLevel }))
+		clustertest.WithLevels(func(int) (int, int) { return 1, old }))
 }
 
 // The first node comes up while it still adds the second one, which is far away and has an earlier
@@ -88,7 +89,7 @@ func TestRollingUpgrade(t *testing.T) {
 func TestLevelWaitsForANodeThatIsBeingAdded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.New(t, 0, clustertest.WithLevels(func(i int) (int, int) {
-			return release.OldestLevel, release.FormatLevel - i
+			return release.FormatLevel - 1, release.FormatLevel - i
 		}))
 		first := c.AddStopped()
 		second := c.AddStopped()

@@ -48,7 +48,9 @@ func TestStoresGetTheLevelOfTheirCluster(t *testing.T) {
 			return strings.Contains(string(votes), "shoal-level")
 		}
 		time.Sleep(5 * time.Second)
-		require.Empty(t, levelIn(t, s))
+		if release.OldestLevel < newest { // otherwise no node can go back to an earlier level
+			require.Empty(t, levelIn(t, s))
+		}
 		require.False(t, filesSayLevel())
 
 		c.Stop(1)

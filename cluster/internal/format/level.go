@@ -15,16 +15,8 @@ const MaxLevel = 255
 // OwnLevels returns the range that this program supports: the level of the release before it, and
 // its own. It reads the log and the snapshots of all earlier levels too, but writes none of them.
 //
-// Code that needs the newest level asks membership.Member.HasLevel. Level 11 adds:
-//
-//   - The nodes ask each other for their long queues, and shorten them; see package limits.
-//   - A store or a node keeps the space for its queues over a restart; see limits.CapacityFile.
-//   - The session of a declared subscription is marked; see engine.DeclaredExpiry.
-//   - A cluster stores the runs of its shared store; see package lease.
-//   - The lock of a service has a session of its own; see package wiring.
-//   - A session may belong to a guest or to a certificate; see fsm.CreatorLevel.
-//   - A forwarded message says by how much a limit has shortened its expiry.
-//   - A message has the user of its publisher; see package record.
+// Both releases have level 11, so the range is a single level. Code that needs a later one must ask
+// membership.Member.HasLevel, and be listed here.
 func OwnLevels() Levels { return Levels{Oldest: release.OldestLevel, Newest: release.FormatLevel} }
 
 // OverrideLevels is an optional interface of a cluster's Network, for tests of upgrades in which a

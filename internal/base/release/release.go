@@ -24,8 +24,8 @@ func (e *LevelError) Error() string {
 // Previous is the release before this one, and OldestLevel is its FormatLevel. A node forms a
 // cluster with that release, and with no older one.
 const (
-	Previous    = "0.10"
-	OldestLevel = 10
+	Previous    = "0.11"
+	OldestLevel = 11
 )
 
 // Number is this release. A build that has no tag of its own reports it, together with its commit.

@@ -271,6 +271,3 @@ func (cl *Cluster) shareWatermarks(marks *dedup.Watermarks) *dedup.Watermarks {
 	}
 	return cl.handledBatches.Share(marks)
 }
-
-// allHaveLevel reports whether all nodes have a format level.
-func (cl *Cluster) allHaveLevel(level int) bool { return cl == nil || cl.HasLevel(level) }

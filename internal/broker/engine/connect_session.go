@@ -458,13 +458,12 @@ func (c *Conn) setPrincipal(p *access.Principal) {
 // creator returns what a session records if the connection creates it.
 func (c *Conn) creator() fsm.Creator {
 	creator := fsm.Creator{Queue: c.principal.Limits.Queue(), Tenant: c.principal.Tenant}
-	hasLevel := c.b.cluster.allHaveLevel(fsm.CreatorLevel)
 	switch p := c.principal; {
 	case c.b.cfg.AnyPrincipal:
 	case !p.RealmOrNone().AnySession:
 		creator.Known, creator.Name = true, p.StoredName()
-		creator.Guest = p.Standing.IsGuest && hasLevel
-	case hasLevel:
+		creator.Guest = p.Standing.IsGuest
+	default:
 		creator.Name = p.Standing.Owner
 	}
 	return creator

@@ -137,19 +137,3 @@ func (c *Conn) refuseForLog(batch *Batch, p *packets.Publish, err *errs.Error) *
 	return c.refusePublish(batch, p,
 		&refusal{code: packets.QuotaExceeded, reason: err.Reason, drop: metrics.DropOverLimit})
 }
-
-// Limits.MessageExpiryMaximum shortens the expiry of a message once, when it is published. A stream
-// has limits of its own, so it gets a copy with the expiry that the publisher has set. For that, a
-// routed message carries the difference, also to other nodes.
-
-// shortenedLevel is the format level from which a forwarded message has that difference.
-const shortenedLevel = 11
-
-// limitExpiry is limits.Set.LimitExpiry, but returns 0 while other nodes cannot be told the result.
-func (b *Broker) limitExpiry(p *packets.Publish) (shortened uint32) {
-	shortened = b.limits.LimitExpiry(p)
-	if shortened != 0 && !b.cluster.allHaveLevel(shortenedLevel) {
-		return 0
-	}
-	return shortened
-}

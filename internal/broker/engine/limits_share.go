@@ -25,8 +25,6 @@ const (
 	surveyRequest = "long queues"
 	// shortenRequest has a ClientID and a size. Its answer says whether a message was dropped.
 	shortenRequest = "shorten queue"
-	// sharingLevel is the format level that has these requests.
-	sharingLevel = 11
 
 	// maxSurveyed limits the queues that a node lists. The others keep their space for now.
 	maxSurveyed   = 1000
@@ -82,7 +80,7 @@ func (s *Session) ownBytes() int64 { return int64(s.queue.Bytes() - s.queue.List
 // Survey implements limits.BacklogQueues.
 func (sh *spaceSharing) Survey(ctx context.Context, floor int64) (limits.BacklogSurvey, error) {
 	var nodes []string
-	if cl := sh.b.cluster; cl != nil && cl.HasLevel(sharingLevel) {
+	if cl := sh.b.cluster; cl != nil {
 		nodes = cl.OtherMembers()
 	}
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)

@@ -182,7 +182,7 @@ func (c *Conn) publish(batch *Batch, m *publication) *connEnd {
 	}
 	ownExpiry := p.Properties.MessageExpiryInterval
 	batch.routed.begin(p, c.clientID, c.s, batch)
-	batch.routed.setUser(b, c.principal.User())
+	batch.routed.user = c.principal.User()
 	batch.routed.deliveryQoS = m.deliveryQoS
 	if m.size > limits.DefaultLogLimit {
 		if err := b.checkLogLimit(&batch.routed, m.size); err != nil {

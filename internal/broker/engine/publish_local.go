@@ -211,7 +211,7 @@ func (batch *Batch) begin(m *Message, publisher string) {
 		b.addProperties(batch, &batch.pub, cmp.Or(publisher, m.OnBehalfOf), m.User)
 	}
 	batch.routed.begin(&batch.pub, publisher, b.sessions.Peek(publisher), batch)
-	batch.routed.setUser(b, m.User)
+	batch.routed.user = m.User
 }
 
 func (batch *Batch) releaseMessage() {

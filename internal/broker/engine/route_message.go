@@ -26,8 +26,10 @@ type Routed struct {
 	sequence  core.SequenceID // zero unless the nodes share a store
 	nano      int64
 	expires   int64
-	shortened uint32 // see limitExpiry
-	arrived   int64  // the time of arrival if the message is timed, and otherwise 0
+	// shortened is by how much Limits.MessageExpiryMaximum has shortened the expiry. A stream has
+	// limits of its own, so it gets a copy with the expiry that the publisher has set.
+	shortened uint32
+	arrived   int64 // the time of arrival if the message is timed, and otherwise 0
 
 	// deliveryQoS is the QoS that an interceptor has set, if it differs from that of the PUBLISH.
 	deliveryQoS packets.Optional[packets.QoS]
@@ -165,7 +167,7 @@ func (r *Routed) FromEnded() bool { return r.fromEnded }
 // begin prepares r for a new message. The caller must not change p until route has returned.
 func (r *Routed) begin(p *packets.Publish, publisher string, from *Session, batch *Batch) {
 	r.Reset()
-	r.shortened = batch.b.limitExpiry(p)
+	r.shortened = batch.b.limits.LimitExpiry(p)
 	r.packet = p
 	r.publisher = publisher
 	r.from = from
@@ -176,16 +178,6 @@ func (r *Routed) begin(p *packets.Publish, publisher string, from *Session, batc
 	r.durability = batch.b.cfg.Durabilities.ForTopic(p.TopicName, batch.b.durability)
 	if v, ok := p.Properties.MessageExpiryInterval.Get(); ok {
 		r.expires = r.nano + int64(v)*1_000_000_000
-	}
-}
-
-// userLevel is the format level from which messages have a user.
-const userLevel = 11
-
-// setUser gives a new message the user of its publisher, if all nodes can read that.
-func (r *Routed) setUser(b *Broker, user string) {
-	if user != "" && b.cluster.allHaveLevel(userLevel) {
-		r.user = user
 	}
 }
 

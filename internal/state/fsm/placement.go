@@ -232,7 +232,7 @@ func (s *State) setPlacement(clientID string, now *Placement) {
 //
 // Where no users are verified, a Creator that is not Known may still have a Name, such as the
 // subject of a certificate. It keeps out only other such Creators, so the sessions stay usable when
-// the operator adds users. Such a Name and Guest need CreatorLevel.
+// the operator adds users.
 type Creator struct {
 	Known bool
 	// Guest says that only clients have used the session which could have logged in, and have not.
@@ -241,10 +241,6 @@ type Creator struct {
 	Tenant string // only nodes of format level 9 read it; the ClientID names the tenant
 	Queue  QueueLimits
 }
-
-// CreatorLevel is the format level from which a Creator may be a Guest, or have a Name without
-// being Known.
-const CreatorLevel = 11
 
 // QueueLimits are the limits for the queue of a session that the Authenticator has set at the last
 // CONNECT. 0 means the limit of the broker.

@@ -9,8 +9,7 @@ import (
 	"time"
 )
 
-// queueInfix separates the name of a bridge from that of a further queue. A node of an earlier
-// release takes such a session for a leftover of a spread bridge, and so delivers its messages.
+// queueInfix separates the name of a bridge from that of a further queue.
 const queueInfix = "@/"
 
 // QueueID returns the ClientID of a bridge's queue. The main queue has the name "".
