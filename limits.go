@@ -66,10 +66,10 @@ type Limits struct {
 	// For a queue in memory, the defaults are 100,000 messages and 64 MiB, or MaximumPacketSize if
 	// that is larger. By default, a stored queue has no limit on the number of messages. It can use
 	// up to a quarter of the available space (a third of what is still free), or 1 GiB if the store
-	// does not report its free space. When the store is short of space, a queue may still grow to
-	// an equal share, and offline clients that use more than that share lose their oldest messages.
-	// While the client is connected, backpressure on publishers starts at the same size as for a
-	// queue in memory.
+	// does not report its free space. A queue that starts late may still grow to an equal share.
+	// Once the queues have used nine tenths of their space, offline clients of the same tenant that
+	// use more than that share lose their oldest messages for it. While the client is connected,
+	// backpressure on publishers starts at the same size as for a queue in memory.
 	QueuedMessages int
 	QueuedBytes    int
 	WhenFull       QueuePolicy

@@ -59,7 +59,7 @@ func (q *SystemLimit) SetRing(isRing bool, bytes int) { q.ring.isSet, q.ring.byt
 // size returns the size of a ring buffer that has one of its own.
 func (r *ring) size() limits.Size {
 	bytes := min(r.bytes, math.MaxInt/4)
-	if room := r.store.QueueRoom(); room > 0 && room < bytes/ringShare {
+	if room := r.store.QueueRoom(""); room > 0 && room < bytes/ringShare {
 		bytes = room * ringShare
 	}
 	return limits.Size{Len: math.MaxInt32, Bytes: bytes}
@@ -102,7 +102,7 @@ func (q *SystemLimit) Review(session *core.Limits, isNamed bool,
 	kind, _ := naming.SplitSystemID(q.clientID)
 	q.isForgotten = kind == naming.KindSubscription && closedFor > forgottenAfter
 	q.unused = q.isForgotten && !q.refuses || q.settings.IsRemoved(q.clientID)
-	q.parts.Most = limits.Size(session.Most())
+	q.parts.Most = limits.Size(session.Most(""))
 	if q.unused || q.isForgotten || q.ring.isSet {
 		q.parts.Replace(nil)
 	}

@@ -15,7 +15,7 @@ var small = core.Limits{QueuedMessages: 100, QueuedBytes: 1000}
 
 func fill(messages, bytes int) Fill {
 	return Fill{
-		Size: limits.Size{Len: messages, Bytes: bytes}, Most: limits.Size(small.Most()),
+		Size: limits.Size{Len: messages, Bytes: bytes}, Most: limits.Size(small.Most("")),
 		QueuedBytes: small.QueuedBytes,
 	}
 }

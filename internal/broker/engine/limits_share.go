@@ -63,7 +63,7 @@ func (sh *spaceSharing) run() {
 // noteGrowth is called after the queue has taken a published message. The caller holds s.mu.
 func (s *Session) noteGrowth(cost int) {
 	if s.limits.Core.Overflow.Bytes && s.stream() == nil {
-		s.b.backlog.Grew(int64(s.queue.Bytes() - cost))
+		s.b.backlog.Grew(s.tenant(), int64(s.queue.Bytes()-cost))
 	}
 }
 
@@ -217,8 +217,9 @@ func (sh *spaceSharing) shortenHere(ctx context.Context, clientID string, to int
 	s.unlock()
 	sh.takenBack.Add(dropped)
 	if dropped > 0 && sh.warning.Due(time.Minute) {
-		sh.b.log.Warn("the store is short of space, so offline clients with more than an equal share "+
-			"lose their oldest messages; delete the sessions that nobody needs", "client_id", clientID)
+		sh.b.log.Warn("the queues have used nine tenths of their space, so offline clients with more "+
+			"than an equal share lose their oldest messages; delete the sessions that nobody needs",
+			"client_id", clientID)
 	}
 	return dropped > 0
 }

@@ -125,7 +125,7 @@ func (b *Broker) limitsInForce(clientID string) monitor.DropLimits {
 	l := b.limits.Load()
 	var queue core.Size
 	if clientID == "" {
-		queue = l.Core.Most()
+		queue = l.Core.Most("")
 	} else if s := b.sessions.Peek(clientID); s != nil {
 		s.Visit(func() { l, queue = s.limits, s.shownQueueLimit() })
 	}

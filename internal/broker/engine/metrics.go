@@ -71,7 +71,7 @@ func (d *depths) add(size, limit core.Size) {
 }
 
 // queueLimit returns the limits of the queue. The caller holds s.mu.
-func (s *Session) queueLimit() core.Size { return s.limits.Core.Most() }
+func (s *Session) queueLimit() core.Size { return s.limits.Core.Most(s.tenant()) }
 
 func (d *queueDepths) of(sessions *Sessions) (now depths) {
 	began := time.Now()
@@ -95,7 +95,7 @@ func (d *queueDepths) of(sessions *Sessions) (now depths) {
 		})
 	}
 	for _, head := range sessions.sleeping() {
-		now.add(head.size, sessions.b.limits.Most(head.limit))
+		now.add(head.size, sessions.b.limits.Most(head.limit, head.tenant))
 	}
 	for _, list := range sessions.b.listQueues() {
 		now.all += list.Messages

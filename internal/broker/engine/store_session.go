@@ -23,6 +23,9 @@ type sessionLog struct{ *Session }
 
 var _ queueOwner = sessionLog{}
 
+// Tenant returns the tenant of the session.
+func (l sessionLog) Tenant() string { return l.tenant() }
+
 // Enqueued records that an entry was added to the queue.
 func (l sessionLog) Enqueued(e *core.Entry) {
 	l.system.count(e, 1)

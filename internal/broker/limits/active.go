@@ -65,11 +65,11 @@ func (s *Set) WithQueue(a *Active, q Queue, whenFull QueuePolicy) *Active {
 	return s.activate(l)
 }
 
-// Most returns the size up to which a queue may grow now.
-func (s *Set) Most(q Queue) core.Size {
+// Most returns the size up to which a queue of a tenant may grow now.
+func (s *Set) Most(q Queue, tenant string) core.Size {
 	l := core.Limits{QueuedMessages: q.Size.Len, QueuedBytes: q.Size.Bytes}
 	l.Overflow = s.overflowOf(q.Overflow)
-	return l.Most()
+	return l.Most(tenant)
 }
 
 // ForClient returns the limits for a client whose user has limits, or nil. It treats invalid values

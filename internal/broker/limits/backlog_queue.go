@@ -20,7 +20,7 @@ const (
 )
 
 // QueueRoom implements core.RoomTeller.
-func (l *Backlog) QueueRoom() int {
+func (l *Backlog) QueueRoom(tenant string) int {
 	if !l.store.Pages() {
 		return 0
 	}
@@ -32,7 +32,7 @@ func (l *Backlog) QueueRoom() int {
 	case space.room >= notToldYet: // no queue is cut short before the first look at the store
 		return unlimitedBacklog
 	default:
-		return int(min(max(MinCapacity, space.room/freeRoomShare, l.shareAt(space.room)),
+		return int(min(max(MinCapacity, space.room/freeRoomShare, l.shareAt(space.room, tenant)),
 			unlimitedBacklog))
 	}
 }
@@ -99,7 +99,7 @@ func (l *Backlog) SetDisks(d Disks) { l.disks.Store(&d) }
 func (l *Backlog) OwnRoom() int64 {
 	s := l.space()
 	if s.room < notToldYet {
-		l.shareAt(s.room) // a review saves the room, also on a node without queues
+		l.shareAt(s.room, "") // a review saves the room, also on a node without queues
 	}
 	return s.inStore
 }

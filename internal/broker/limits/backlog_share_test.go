@@ -26,7 +26,10 @@ type stubborn struct {
 func (s *stubborn) Survey(context.Context, int64) (BacklogSurvey, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return BacklogSurvey{Long: []BacklogQueue{{Bytes: s.queue}}, Bytes: s.queue, TakenBack: s.takenBack}, nil
+	const others = 97 << 20 // in queues that cannot be shortened
+	return BacklogSurvey{
+		Long: []BacklogQueue{{Bytes: s.queue}}, Bytes: s.queue + others, TakenBack: s.takenBack,
+	}, nil
 }
 
 func (s *stubborn) Shorten(_ context.Context, _ BacklogQueue, to int64) bool {
@@ -56,10 +59,10 @@ func TestSpaceIsTakenAgainOnlyIfTheStoreStaysFull(t *testing.T) {
 		go l.Run(t.Context(), s, s)
 		require.Zero(t, s.takenAfter(time.Minute), "no queue has borrowed")
 
-		l.Grew(4 << 20)
+		l.Grew("", 4<<20)
 		first := s.takenAfter(time.Second)
 		require.InDelta(t, 10<<20, first, 1<<20)
-		l.Grew(4 << 20)
+		l.Grew("", 4<<20)
 		require.Equal(t, first, s.takenAfter(time.Minute), "the store may still free the space")
 
 		l.AddPaged(3<<20, 0)
@@ -76,7 +79,7 @@ func TestNoSpaceIsTakenForAQueueThatGrowsInAFullStore(t *testing.T) {
 		l.AddPaged(most, 0)
 		go l.Run(t.Context(), s, s)
 		synctest.Wait()
-		l.Grew(4 << 20)
+		l.Grew("", 4<<20)
 		require.Zero(t, s.takenAfter(time.Minute))
 	})
 }

@@ -36,15 +36,15 @@ func TestHandlersHaveAReserveUnlessADiskIsFull(t *testing.T) {
 }
 
 func TestQueueHasAThirdOfTheFreeRoom(t *testing.T) {
-	require.Equal(t, 10<<20, NewBacklog(new(disks), 30<<20).QueueRoom())
-	require.Equal(t, MinCapacity, NewBacklog(new(disks), 1000).QueueRoom())
+	require.Equal(t, 10<<20, NewBacklog(new(disks), 30<<20).QueueRoom(""))
+	require.Equal(t, MinCapacity, NewBacklog(new(disks), 1000).QueueRoom(""))
 
 	l := NewBacklog(&disks{isReplicated: true, bytes: 6 << 20}, 0)
 	l.room.Resume(0, 6<<20)
-	require.Equal(t, unlimitedBacklog, l.QueueRoom(), "before the first look at the disks")
+	require.Equal(t, unlimitedBacklog, l.QueueRoom(""), "before the first look at the disks")
 	l.SetDisks(Disks{Free: notToldYet, RoomElsewhere: math.MaxInt64})
-	require.Equal(t, unlimitedBacklog, l.QueueRoom())
+	require.Equal(t, unlimitedBacklog, l.QueueRoom(""))
 	l.SetDisks(Disks{Free: 1 << 40, RoomElsewhere: 30 << 20})
-	require.Equal(t, 10<<20, l.QueueRoom())
-	require.Equal(t, 8<<20, NewBacklog(&disks{isReplicated: true, bytes: 6 << 20}, 30<<20).QueueRoom())
+	require.Equal(t, 10<<20, l.QueueRoom(""))
+	require.Equal(t, 8<<20, NewBacklog(&disks{isReplicated: true, bytes: 6 << 20}, 30<<20).QueueRoom(""))
 }

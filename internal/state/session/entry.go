@@ -121,4 +121,5 @@ type Log interface {
 	Ended(e *Entry, why Why)
 	Received(id uint16) // the packet identifier of a QoS 2 message is in use
 	Completed(id uint16)
+	Tenant() string // of the session; see RoomTeller
 }

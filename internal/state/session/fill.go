@@ -14,8 +14,13 @@ type Fill struct {
 // most is Limits.Most for this queue. While queues stay in memory, the default limits protect only
 // the memory, so they do not count a backlog that is in the store from before.
 func (s *Session) most() Size {
-	most, o := s.limits.Most(), &s.limits.Overflow
-	if s.paged == nil || !o.Messages && !o.Bytes || o.Store.QueueRoom() > 0 {
+	o := &s.limits.Overflow
+	if !o.Messages && !o.Bytes {
+		return Size{s.limits.QueuedMessages, s.limits.QueuedBytes}
+	}
+	tenant := s.log.Tenant()
+	most := s.limits.Most(tenant)
+	if s.paged == nil || o.Store.QueueRoom(tenant) > 0 {
 		return most
 	}
 	if o.Messages {

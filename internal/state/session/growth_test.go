@@ -12,6 +12,7 @@ import (
 type silent struct{}
 
 func (silent) Enqueued(*Entry)       {}
+func (silent) Tenant() string        { return "" }
 func (silent) Sent(*Entry)           {}
 func (silent) PubRecReceived(*Entry) {}
 func (silent) Ended(*Entry, Why)     {}

@@ -102,7 +102,7 @@ func (s *Session) pressure(cost int, now int64) (p pace.Pressure, taken bool) {
 		p.Delay = delay
 		p.Lags = progress.Lags(now)
 		p.Overfull = over > allowed.Len/2 || bytes-target.Bytes > allowed.Bytes/2
-		most := s.limits.Most()
+		most := s.limits.Most(s.log.Tenant())
 		taken = over <= allowed.Len && bytes-target.Bytes <= allowed.Bytes &&
 			s.live/maxCatchUpFactor < most.Len && bytes/maxCatchUpFactor <= most.Bytes
 	}
@@ -115,7 +115,7 @@ func (s *Session) pressure(cost int, now int64) (p pace.Pressure, taken bool) {
 func (s *Session) target(cost int) Size {
 	target := Size{s.limits.QueuedMessages, s.limits.QueuedBytes}
 	if s.full(cost) {
-		target = s.limits.Most()
+		target = s.limits.Most(s.log.Tenant())
 	}
 	if c := s.catchingUp(); c != nil {
 		target = Size{max(target.Len, c.from.Len), max(target.Bytes, c.from.Bytes)}

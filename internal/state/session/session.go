@@ -53,18 +53,18 @@ type Overflow struct {
 
 // RoomTeller is the store of the queues.
 type RoomTeller interface {
-	// QueueRoom returns the size that one queue may have now, or 0 if the queues stay in memory. It
-	// must not block.
-	QueueRoom() int
+	// QueueRoom returns the size that one queue of a tenant may have now, or 0 if the queues stay in
+	// memory. It must not block.
+	QueueRoom(tenant string) int
 }
 
-// Most returns the size at which a queue takes no more messages.
-func (l *Limits) Most() Size {
+// Most returns the size at which a queue of a tenant takes no more messages.
+func (l *Limits) Most(tenant string) Size {
 	most := Size{l.QueuedMessages, l.QueuedBytes}
 	if !l.Overflow.Messages && !l.Overflow.Bytes {
 		return most
 	}
-	room := l.Overflow.Store.QueueRoom()
+	room := l.Overflow.Store.QueueRoom(tenant)
 	if l.Overflow.Messages && room > 0 {
 		most.Len = math.MaxInt32
 	}

@@ -18,6 +18,7 @@ func (r *record) add(format string, args ...any) {
 }
 
 func (r *record) Enqueued(e *Entry)       { r.add("enqueued %s", e.Msg.Payload) }
+func (*record) Tenant() string            { return "" }
 func (r *record) Sent(e *Entry)           { r.add("sent %s", e.Msg.Payload) }
 func (r *record) PubRecReceived(e *Entry) { r.add("pubrec %s", e.Msg.Payload) }
 func (r *record) Ended(e *Entry, w Why)   { r.add("%v %s", w, e.Msg.Payload) }

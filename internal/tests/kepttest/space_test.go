@@ -112,11 +112,35 @@ func TestSubscriptionOfOneNodeKeepsItsBackpressure(t *testing.T) {
 // space is the size of the stores in these tests, and block that of their messages.
 const space, block = 8 << 20, 8 << 10
 
+// tenantInClientID admits all clients, and puts one with the ClientID "a:b" into the tenant a.
+type tenantInClientID struct{}
+
+func (tenantInClientID) Authenticate(_ context.Context, c *shoal.Credentials,
+) (*shoal.Principal, error) {
+	return &shoal.Principal{Tenant: tenantOf(c.ClientID)}, nil
+}
+
+func tenantOf(clientID string) string {
+	if tenant, _, ok := strings.Cut(clientID, ":"); ok {
+		return tenant
+	}
+	return ""
+}
+
 // withLittleSpace runs a test on each kind of system, with a store of the size space.
 func withLittleSpace(t *testing.T, options []shoal.Option, test func(*testing.T, *system)) {
 	t.Helper()
-	limited := append([]shoal.Option{shoal.WithAnonymous(), shoal.WithBacklogLimit(space)}, options...)
-	t.Run("single", func(t *testing.T) { alone(t, with(limited[1:]...), test) })
+	users := shoal.WithAuthenticator(tenantInClientID{})
+	limited := append([]shoal.Option{users, shoal.WithBacklogLimit(space)}, options...)
+	t.Run("single", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			path := filepath.Join(t.TempDir(), "mqtt.db")
+			store := func() shoal.Storage { return disk.Open(path, disk.WithNoSync()) }
+			s := &system{t: t, options: with(limited[1:]...), store: store, users: users}
+			s.begin()
+			test(t, s)
+		})
+	})
 	t.Run("three nodes", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			longtest.Cluster(t)
@@ -136,7 +160,7 @@ func withLittleSpace(t *testing.T, options []shoal.Option, test func(*testing.T,
 
 func nodesSharing(t *testing.T, store *clustertest.SharedStorage, options ...shoal.Option) *system {
 	all := clustertest.WithBroker(func(int) []shoal.Option {
-		return append([]shoal.Option{shoal.WithAnonymous()}, options...)
+		return append([]shoal.Option{shoal.WithAuthenticator(tenantInClientID{})}, options...)
 	})
 	longtest.Cluster(t)
 	return &system{t: t, cluster: clustertest.New(t, 3, clustertest.WithSharedStorage(store), all)}
@@ -175,22 +199,92 @@ func TestForgottenSessionsGiveSpaceBack(t *testing.T) {
 	})
 }
 
+// queueFor publishes blocks to the topic that has the name of a client, in the client's tenant.
+func (s *system) queueFor(id string, blocks int) {
+	topic := shoal.TenantPrefix(tenantOf(id)) + id
+	require.Equal(s.t, blocks, s.offer(topic, blocks, block), "%s stops nobody", id)
+}
+
+// leaveWith leaves a session, and publishes blocks for it.
+func (s *system) leaveWith(id string, blocks int) {
+	s.leave(id, id)
+	s.queueFor(id, blocks)
+}
+
+// requireKept requires that an offline client has lost none of its messages.
+func (s *system) requireKept(id string, messages int) {
+	s.t.Helper()
+	c := s.connect(1, id)
+	require.True(s.t, c.Ack.SessionPresent, id)
+	requireNumbers(s.t, c, messages)
+}
+
+// countAtOnce lets the nodes count each message in the backlog at once.
+var countAtOnce = shoal.WithBacklogWindow(15)
+
+func TestNoSpaceIsTakenWhileSomeIsFree(t *testing.T) {
+	longtest.SingleIfQuick(t)
+	withLittleSpace(t, []shoal.Option{countAtOnce}, func(t *testing.T, s *system) {
+		sizes := []int{230, 180, 140, 120, 105, 80} // together, 85 % of the space
+		for i, n := range sizes {
+			s.leaveWith(fmt.Sprint("client-", i), n)
+		}
+		time.Sleep(time.Minute)
+		for i, n := range sizes {
+			s.requireKept(fmt.Sprint("client-", i), n)
+		}
+	})
+}
+
+func TestNoSpaceIsTakenFromAnotherTenant(t *testing.T) {
+	longtest.SingleIfQuick(t)
+	for name, prefix := range map[string]struct{ careful, careless string }{
+		"two tenants": {"a:", "b:"}, "from no tenant": {"", "b:"}, "for no tenant": {"a:", ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withLittleSpace(t, []shoal.Option{countAtOnce}, func(t *testing.T, s *system) {
+				s.leaveWith(prefix.careful+"backend", 230)
+				for i := range 10 {
+					s.leaveWith(fmt.Sprint(prefix.careless, "forgotten-", i), 1000/(5+i))
+				}
+				s.leaveWith(prefix.careless+"late", 40) // its own tenant makes space
+				s.leaveWith("c:late", 35)               // it can only use what is free
+				time.Sleep(time.Minute)
+				s.requireKept(prefix.careful+"backend", 230)
+				s.requireKept(prefix.careless+"late", 40)
+				s.requireKept("c:late", 35)
+			})
+		})
+	}
+}
+
+// None of these sessions can take space from another, so each must leave some free.
+func TestForgottenSessionsOfManyTenantsStopNobody(t *testing.T) {
+	longtest.SingleIfQuick(t)
+	withLittleSpace(t, []shoal.Option{countAtOnce}, func(t *testing.T, s *system) {
+		for i := range 8 {
+			s.leaveWith(fmt.Sprint("tenant", i, ":forgotten"), 1000/(4+i))
+		}
+		s.leaveWith("device", 3)
+		s.requireKept("device", 3)
+	})
+}
+
 func TestSpaceIsTakenFromTheClientThatLeftFirst(t *testing.T) {
 	longtest.SingleIfQuick(t)
-	options := []shoal.Option{
-		shoal.WithRefuseWhenFull("client:protected", "client:other"),
-		shoal.WithBacklogWindow(15), // so that the nodes count each message at once
-	}
+	options := []shoal.Option{shoal.WithRefuseWhenFull("client:protected"), countAtOnce}
 	withLittleSpace(t, options, func(t *testing.T, s *system) {
-		for _, id := range []string{"protected", "other", "first", "second"} {
+		for _, id := range []string{"protected", "first", "second", "third", "fourth", "fifth", "backend"} {
 			s.leave(id, id)
 			time.Sleep(time.Minute)
 		}
 		// The longest queue is not that of the client which has left first.
-		sizes := map[string]int{"second": 240, "first": 185, "protected": 130, "other": 108, "backend": 101}
-		s.leave("backend", "backend")
-		for _, id := range []string{"second", "first", "protected", "other", "backend"} {
-			require.Equal(t, sizes[id], s.offer(id, sizes[id], block), id)
+		sizes := map[string]int{
+			"second": 240, "first": 185, "third": 140, "protected": 110, "fourth": 105, "fifth": 95,
+			"backend": 85,
+		}
+		for _, id := range []string{"second", "first", "third", "protected", "fourth", "fifth", "backend"} {
+			s.queueFor(id, sizes[id])
 		}
 		time.Sleep(time.Second)
 
@@ -198,9 +292,7 @@ func TestSpaceIsTakenFromTheClientThatLeftFirst(t *testing.T) {
 		require.False(t, first.Ack.SessionPresent, "it is told")
 		require.Less(t, first.Count(time.Second), sizes["first"])
 		for _, id := range []string{"protected", "second", "backend"} {
-			c := s.connect(1, id)
-			require.True(t, c.Ack.SessionPresent, id)
-			requireNumbers(t, c, sizes[id])
+			s.requireKept(id, sizes[id])
 		}
 	})
 }
