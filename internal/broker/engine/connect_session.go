@@ -254,9 +254,7 @@ func (a *attachment) link() {
 	s.place.serve(a.epoch)
 	s.creator.set(s.creatorAfter(a.creator))
 	s.limits = c.limits
-	if s.expiry == 0 && c.local == nil {
-		s.limits = c.limits.ForCleanSession()
-	}
+	s.renewLimits()
 	s.queue.SetLimits(&s.limits.Core)
 	s.countInQuota()
 	c.since = a.b.nextSince()
@@ -482,7 +480,7 @@ func (s *Session) setCreator(c fsm.Creator) {
 	if c.Queue == (fsm.QueueLimits{}) {
 		return
 	}
-	s.limits = s.b.limits.WithQueue(s.limits, s.limits.Queue().With(c.Queue), s.limits.WhenFull)
+	s.renewLimits()
 	s.queue.SetLimits(&s.limits.Core)
 }
 

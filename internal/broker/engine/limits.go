@@ -26,13 +26,43 @@ func (b *Broker) initLimits() {
 // Limits returns the limits in force.
 func (b *Broker) Limits() limits.Limits { return b.limits.Load().Limits }
 
-// SetLimits replaces the limits; see limits.Set.Replace.
+// SetLimits replaces the limits, and applies them to all queues; see limits.Set.Replace and Renew. A
+// hibernating session has no copy of them, so it need not be woken.
 func (b *Broker) SetLimits(l limits.Limits) {
 	b.limits.Replace(l)
-	for _, s := range b.system.allProtected() {
-		s.Visit(s.reviewProtection)
+	for _, s := range b.sessions.liveClients() {
+		s.Visit(s.reviewLimits)
 	}
 	b.reviewSystemQueues()
+}
+
+// reviewLimits applies the limits in force to the queue of a client. The caller holds s.mu.
+func (s *Session) reviewLimits() {
+	switch {
+	case s.phase == PhaseAsleep:
+	case s.isProtected():
+		s.reviewProtection()
+	default:
+		s.renewLimits()
+		s.queue.SetLimits(&s.limits.Core)
+	}
+}
+
+// renewLimits brings s.limits up to date with the limits in force and those of the session's user.
+// The caller holds s.mu, and then passes the limits on to the queue.
+func (s *Session) renewLimits() {
+	general, own := s.b.limits.Load(), s.creator.get().Queue
+	queue := general.Queue()
+	if s.system != nil && general.ClientQueuesOnly {
+		queue = limits.DefaultQueue()
+	}
+	if s.bridge() != nil && own.Bytes > 0 { // see shoal.BridgeSubscription.QueuedBytes
+		own.Bytes = max(own.Bytes, uint64(general.QueuedBytes))
+	}
+	s.limits = s.b.limits.Renew(s.limits, queue.With(own))
+	if s.conn != nil && s.conn.local == nil && s.expiry == 0 {
+		s.limits = s.limits.ForCleanSession()
+	}
 }
 
 // SetTotalLimits replaces the limits of all sessions together.

@@ -90,7 +90,7 @@ func (s *Session) beginProtection() {
 		s.b.system.mu.Unlock()
 		s.checkRestored()
 	}
-	s.takeQueueLimits()
+	s.renewLimits()
 	s.queue.SetLimits(s.extras.protected.Review(&s.limits.Core))
 }
 
@@ -102,17 +102,6 @@ func (s *Session) endProtection() {
 	s.b.system.mu.Lock()
 	delete(s.b.system.protected, s)
 	s.b.system.mu.Unlock()
-}
-
-// takeQueueLimits gives the queue the limits that a new connection would get. An operator must be
-// able to let publishers go on while the consumer is offline. The caller holds s.mu.
-func (s *Session) takeQueueLimits() {
-	general := s.b.limits.Load()
-	if s.conn != nil && s.expiry == 0 {
-		general = general.ForCleanSession()
-	}
-	queue := general.Queue().With(s.creator.get().Queue)
-	s.limits = s.b.limits.WithQueue(s.limits, queue, s.limits.WhenFull)
 }
 
 // refuseForMemory lets some protected queues count as full, and ends that for the others.

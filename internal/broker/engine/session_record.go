@@ -8,6 +8,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/monitor"
+	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
 )
 
@@ -16,11 +17,11 @@ import (
 
 // recordHead is the start of a record. It has what a pass over all sessions needs.
 type recordHead struct {
-	size   core.Size // of the queue
-	limit  limits.Queue
-	listed int    // the part of size.Bytes that is Listed
-	subs   int    // the number of subscriptions
-	tenant string // of the session's limits.Account
+	size   core.Size       // of the queue
+	limit  fsm.QueueLimits // those of the session's user
+	listed int             // the part of size.Bytes that is Listed
+	subs   int             // the number of subscriptions
+	tenant string          // of the session's limits.Account
 	position
 	arrivedAt int64 // see firstArrival
 	hasLogin  bool  // see Session.hasLogin
@@ -28,12 +29,11 @@ type recordHead struct {
 
 func (h *recordHead) code(c *codec.Coder) {
 	codec.Numbers(c, &h.size.Len, &h.size.Bytes, &h.listed, &h.subs)
-	codec.Numbers(c, &h.limit.Size.Len, &h.limit.Size.Bytes)
+	codec.Numbers(c, &h.limit.Messages, &h.limit.Bytes)
 	c.Strings(&h.tenant)
 	codec.Numbers(c, &h.lastBroadcast)
 	codec.Numbers(c, &h.rightsStamp)
-	c.Flags(&h.hasPosition, &h.mayCheck, &h.hasLoss, &h.hasLogin,
-		&h.limit.Overflow.Messages, &h.limit.Overflow.Bytes)
+	c.Flags(&h.hasPosition, &h.mayCheck, &h.hasLoss, &h.hasLogin)
 	codec.Numbers(c, &h.arrivedAt)
 }
 
@@ -121,10 +121,9 @@ func (r *Sessions) putRecord(s *Session, queue *core.Idle) {
 	head := recordHead{
 		size: queue.Paged.Size, tenant: s.charge.Account().Tenant(), position: s.position(),
 		listed: queue.Paged.Listed, subs: s.subs.Len(),
-		limit: s.limits.Queue(), arrivedAt: queue.Paged.ArrivedAt, hasLogin: s.hasLogin(),
+		limit: s.creator.get().Queue, arrivedAt: queue.Paged.ArrivedAt, hasLogin: s.hasLogin(),
 	}
 	head.code(&c)
-	c.Buf = codec.AppendUint(c.Buf, uint64(s.limits.WhenFull))
 	s.code(&c, queue)
 	for sub := range s.subs.All() {
 		c.Buf = sub.stored().Append(c.Buf)
@@ -154,7 +153,8 @@ func (b *Broker) readInto(s *Session, id, record string, isBrief bool) (head rec
 	s.lastBroadcast = head.lastBroadcast
 	s.rightsStamp = head.rightsStamp
 	s.hasPosition = head.hasPosition
-	s.limits = b.limits.WithQueue(b.limits.Load(), head.limit, limits.QueuePolicy(c.Reader.Uint()))
+	general := b.limits.Load()
+	s.limits = b.limits.Renew(general, general.Queue().With(head.limit))
 	s.initQueue()
 	queue := core.Idle{Paged: core.Paged{
 		Size: head.size, Listed: head.listed, ArrivedAt: head.arrivedAt,

@@ -224,10 +224,7 @@ func (q *SystemQueue) review() {
 	if s.conn != nil {
 		s.b.system.SetUndeclared(s.clientID, false)
 	}
-	if s.b.limits.Load().ClientQueuesOnly {
-		s.limits = s.b.limits.WithQueue(s.limits, limits.DefaultQueue().With(s.creator.get().Queue),
-			s.limits.WhenFull)
-	}
+	s.renewLimits()
 	s.queue.SetLimits(q.rules.Review(&s.limits.Core, s.isNamed(), closedFor))
 	q.sizeChanged()
 	if q.bridge.isDiscarding() {

@@ -287,10 +287,7 @@ func (s *Subscription) Limits() *limits.Client {
 	if s.opts.QueuedBytes <= 0 {
 		return s.opts.OwnLimits
 	}
-	return &limits.Client{
-		QueuedMessages: math.MaxInt32,
-		QueuedBytes:    max(s.opts.QueuedBytes, s.b.Limits().QueuedBytes),
-	}
+	return &limits.Client{QueuedMessages: math.MaxInt32, QueuedBytes: s.opts.QueuedBytes}
 }
 
 func (s *Subscription) send(p packets.Packet) error {

@@ -54,19 +54,35 @@ func (l *Limits) setQueue(q Queue) {
 	l.QueuedMessages, l.QueuedBytes, l.overflow = q.Size.Len, q.Size.Bytes, q.Overflow
 }
 
-// WithQueue returns a with other limits for its queue, or a itself if it has these.
-func (s *Set) WithQueue(a *Active, q Queue, whenFull QueuePolicy) *Active {
+// Renew returns the limits that a session must have now. a are those that it had so far, or those
+// of its new connection, and q is the size of its queue.
+//
+// Whatever concerns the queue follows the limits in force. The others stay until the client connects
+// again, because its CONNACK or its window depends on them. So does a higher limit of subscriptions,
+// which the client may rely on. Sessions with equal limits share the result, as far as possible.
+func (s *Set) Renew(a *Active, q Queue) *Active {
+	general := s.Load()
 	l := a.Limits
 	l.setQueue(q)
-	l.WhenFull = whenFull
-	if l == a.Limits {
+	l.WhenFull, l.ClientQueuesOnly = general.WhenFull, general.ClientQueuesOnly
+	l.BurstBytes, l.InFlightBytes = general.BurstBytes, general.InFlightBytes
+	l.QoS0Bytes, l.QoS0Wait = general.QoS0Bytes, general.QoS0Wait
+	l.StickyTimeout = general.StickyTimeout
+	if !l.hasOwnSubscriptions {
+		l.Subscriptions = max(l.Subscriptions, general.Subscriptions)
+	}
+	switch l {
+	case general.Limits:
+		return general
+	case a.Limits:
 		return a
 	}
 	return s.activate(l)
 }
 
-// Most returns the size up to which a queue of a tenant may grow now.
-func (s *Set) Most(q Queue, tenant string) core.Size {
+// Most returns the size up to which the queue of a user with some limits may grow now.
+func (s *Set) Most(user fsm.QueueLimits, tenant string) core.Size {
+	q := s.Load().Queue().With(user)
 	l := core.Limits{QueuedMessages: q.Size.Len, QueuedBytes: q.Size.Bytes}
 	l.Overflow = s.overflowOf(q.Overflow)
 	return l.Most(tenant)
@@ -84,6 +100,7 @@ func (s *Set) ForClient(l *Client) *Active {
 	override(&own.InFlight, l.InFlight)
 	own.setQueue(general.Queue().With(l.Queue()))
 	override(&own.Subscriptions, l.Subscriptions)
+	own.hasOwnSubscriptions = l.Subscriptions > 0
 	override(&own.KeepAliveMaximum, l.KeepAliveMaximum)
 	override(&own.MaximumPacketSize, min(l.MaximumPacketSize, own.MaximumPacketSize))
 	override(&own.SessionExpiryMaximum, min(l.SessionExpiryMaximum, own.SessionExpiryMaximum))

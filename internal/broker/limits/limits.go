@@ -35,6 +35,7 @@ type Limits struct {
 	TopicLength          int
 	UserProperties       int
 	overflow             Overflow
+	hasOwnSubscriptions  bool // Subscriptions is a limit of the client's user
 }
 
 // Overflow says which limits of a queue nobody has set. A stored queue may exceed these; see

@@ -37,7 +37,7 @@ func TestUserMayRaiseItsQueueButNotThePacketSize(t *testing.T) {
 	require.Equal(t, 20, a.Core.QueuedMessages)
 	require.EqualValues(t, 100, a.MaximumPacketSize)
 	require.Same(t, s.Load(), s.ForClient(nil))
-	require.Same(t, a, s.WithQueue(a, a.Queue(), a.WhenFull), "sessions share equal limits")
+	require.Same(t, a, s.Renew(a, a.Queue()), "sessions share equal limits")
 }
 
 func TestPreviewCountsNoRefusal(t *testing.T) {
