@@ -1,10 +1,13 @@
 package durability_test
 
 import (
+	"context"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
@@ -86,5 +89,64 @@ func TestDrainOfASingleBrokerInterruptsNoConsumer(t *testing.T) {
 		m, err := sub.Next(t.Context())
 		require.NoError(t, err)
 		require.Equal(t, "r/a", m.TopicName)
+	})
+}
+
+func subscribeApp(t *testing.T, b *shoal.Broker) *shoal.Subscription {
+	sub, err := b.Subscribe(t.Context(), []string{"r/#"}, shoal.SubscribeOptions{Name: "app"})
+	assert.NoError(t, err)
+	return sub
+}
+
+// expectNext publishes a message on a broker, and requires that a subscription gets it.
+func expectNext(t *testing.T, b *shoal.Broker, sub *shoal.Subscription) {
+	t.Helper()
+	require.NoError(t, b.Publish(t.Context(), shoal.Message{TopicName: "r/a", QoS: 1}))
+	m, err := sub.Next(t.Context())
+	require.NoError(t, err)
+	require.Equal(t, "r/a", m.TopicName)
+}
+
+func TestDrainInterruptsNoConsumerThatNoOtherNodeHas(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := clustertest.New(t, 3, clustertest.WithDisk())
+		b := c.Node(0).Broker()
+		sub := subscribeApp(t, b)
+		var calls atomic.Int32
+		run := func(ctx context.Context, _ *shoal.Broker, _ func(error)) error {
+			calls.Add(1)
+			<-ctx.Done()
+			return nil
+		}
+		go func() { _ = b.RunService(t.Context(), shoal.Service{Name: "job", Once: true, Run: run}) }()
+		time.Sleep(time.Second)
+
+		drain(t, b)
+		time.Sleep(30 * time.Second)
+		expectNext(t, c.Node(1).Broker(), sub)
+		require.EqualValues(t, 1, calls.Load())
+	})
+}
+
+func TestDrainHandsASubscriptionOnlyToANodeThatIsNotDrained(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := clustertest.New(t, 3, clustertest.WithDisk())
+		first, second := c.Node(0).Broker(), c.Node(1).Broker()
+		sub := subscribeApp(t, first)
+		standby := make(chan *shoal.Subscription, 1)
+		go func() { standby <- subscribeApp(t, second) }()
+		time.Sleep(time.Second)
+
+		drain(t, second)
+		drain(t, first)
+		time.Sleep(30 * time.Second)
+		expectNext(t, first, sub)
+
+		require.NoError(t, first.UndrainNode(t.Context(), c.Node(1).Name))
+		drain(t, first)
+		_, err := sub.Next(t.Context())
+		require.ErrorIs(t, err, shoal.ErrTakenOver)
+		require.NotContains(t, err.Error(), "shutting down")
+		expectNext(t, first, <-standby)
 	})
 }

@@ -80,6 +80,8 @@ type LocalClient interface {
 	LastClaim() uint64
 	// Limits returns the client's own limits, or nil.
 	Limits() *limits.Client
+	// IsWantedElsewhere asks whether a node that is not drained is waiting for the session.
+	IsWantedElsewhere(ctx context.Context) bool
 }
 
 // NewReader returns a reader for the client's end of a connection of ServeLocal.

@@ -2,8 +2,8 @@ package engine
 
 import (
 	"context"
-	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/shoalmq/shoal/packets"
@@ -17,16 +17,32 @@ const DefaultDrainRate = 1000
 // Drain closes the listeners, and then rate connections per second; 0 means the default. With
 // undoable, a listener that cannot be opened again stays open, and its new connections are closed.
 //
-// The connections of the application are closed only if another node could take their sessions.
-// They come back if none does; see inproc/election.go.
+// A connection of the application is closed only if another node is waiting for its session.
 func (b *Broker) Drain(ctx context.Context, rate int, undoable bool) error {
 	return b.listeners.Drain(ctx, undoable, func(ctx context.Context) error {
-		conns := b.conns.all()
-		if !b.hasOtherNodes() {
-			conns = slices.DeleteFunc(conns, func(c *Conn) bool { return c.local != nil })
+		var clients []*Conn
+		var handovers sync.WaitGroup
+		for _, c := range b.conns.all() {
+			if c.local == nil {
+				clients = append(clients, c)
+			} else if b.cluster != nil {
+				handovers.Go(func() { c.handOver(ctx) })
+			}
 		}
-		return b.closeConns(ctx, conns, rate, b.Stopping())
+		err := b.closeConns(ctx, clients, rate, b.Stopping())
+		handovers.Wait()
+		return err
 	})
+}
+
+// handOver closes a connection of the application if another node is waiting for its session.
+func (c *Conn) handOver(ctx context.Context) {
+	if c.local.IsWantedElsewhere(ctx) {
+		c.kick(closeReason{
+			code: packets.SessionTakenOver, reason: "this node is drained, and another one takes over",
+		})
+		c.awaitStopped(ctx, CloseTimeout)
+	}
 }
 
 func (b *Broker) hasOtherNodes() bool {

@@ -162,6 +162,15 @@ func askState(ctx context.Context, m *membership.Member, node, id string) byte {
 	return state
 }
 
+// IsWantedElsewhere implements engine.LocalClient. A node that does not answer could not take the
+// session either.
+func (s *Subscription) IsWantedElsewhere(ctx context.Context) bool {
+	m := s.b.Cluster().Member
+	return slices.ContainsFunc(m.OtherMembers(), func(node string) bool {
+		return askState(ctx, m, node, s.id) == stateWanted
+	})
+}
+
 // ServeState answers CallNamedState.
 func ServeState(b *engine.Broker, id string) []byte {
 	state := b.ReservedIDs().State(id)
