@@ -104,12 +104,17 @@ func (m *Message) toEngine() engine.Message {
 	}
 }
 
-// toPublish is toEngine for Publish. If the application publishes a message again that it has
-// received, the key is replaced, because the keys of different clients could collide now.
+// toPublish is toEngine for Publish. A key that has come with a received message is never published
+// again, because it would collide with the keys of other clients, and with itself in equal parts of
+// that message. It is replaced if the ID of the received message is known, and otherwise removed.
 func (m *Message) toPublish() engine.Message {
 	converted := m.toEngine()
-	if list := m.Properties.UserProperties; deliveryOf(m) != nil && session.HasKey(list) {
-		converted.Properties.UserProperties = session.WithKey(list, session.KeyFor(m.ID(), list))
+	if list := m.Properties.UserProperties; session.IsReceived(list) {
+		var key string
+		if d := deliveryOf(m); d != nil {
+			key = d.KeyForPart(m.TopicName, m.Payload, list)
+		}
+		converted.Properties.UserProperties = session.WithKey(list, key)
 	}
 	return converted
 }
@@ -123,7 +128,7 @@ func (m *Message) receivedToEngine() engine.Message {
 
 // publicMessage converts a message that sessions share into a Message.
 func publicMessage(m *engine.Message) Message {
-	return Message{
+	public := Message{
 		TopicName:  m.TopicName,
 		Payload:    m.Payload,
 		QoS:        m.QoS,
@@ -133,6 +138,8 @@ func publicMessage(m *engine.Message) Message {
 		User:       m.User,
 		Durability: Durability(m.Durability),
 	}
+	public.Properties.UserProperties = session.MarkReceived(m.Properties.UserProperties)
+	return public
 }
 
 func (d *Durabilities) toEngine() ack.Durabilities { return reshape.To[ack.Durabilities](*d) }

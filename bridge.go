@@ -300,7 +300,7 @@ func (h *BridgeHost) Publish(ctx context.Context, m Message) error {
 // Messages are routed in the order of the calls. The caller must limit how many are
 // outstanding.
 func (h *BridgeHost) PublishAsync(ctx context.Context, m Message, then func(error)) error {
-	return publicError(hostOf(h).Publish(ctx, m.toEngine(), then))
+	return publicError(hostOf(h).Publish(ctx, m.toPublish(), then))
 }
 
 // Forward is PublishAsync for a message that only the bridge with the name to gets, whatever its

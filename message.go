@@ -59,8 +59,9 @@ func deliveryOf(m *Message) *inproc.Delivery {
 // If a publisher sends a QoS 1 message again, the copy gets a new ID, unless the publisher has
 // named the message with the User Property "shoal-key". The ID is then a cryptographic hash of that
 // key, the ClientID, the user, the topic, the payload and the stated time; see [Message.Created].
-// So any key will do that the publisher does not use twice for equal messages, such as a counter.
-// The MQTT and Kafka bridges set the key by themselves.
+// A publisher must never use a key twice. Because counters restart, a client's key that is a plain
+// number below a billion counts only together with a valid stated time. The MQTT and Kafka bridges
+// and the message rules set the key by themselves.
 //
 // ID is zero unless the message comes from [WithSubscription], a stream, the subscription of a
 // bridge, or one with AcknowledgeByHand.
@@ -197,6 +198,11 @@ const (
 // Publish publishes a message from the application. With QoS 1 and 2 it returns when all matching
 // sessions have the message, which is when a client would get its acknowledgement. With QoS 0 it
 // returns when the message has been sent on its way. The broker does not keep the slices of m.
+//
+// A key that has come with a received message is not published again; see [Message.ID]. If m is a
+// changed or unchanged copy of a Message with an ID, it gets a key that is derived from that ID,
+// and equal parts of one message get different keys. If only the properties were passed on, the key
+// is removed.
 //
 // The Authenticator, the Authorizer and publish interceptors are not called. If too many messages
 // wait for the storage or for another node, Publish blocks until there is space or ctx ends. Errors
@@ -407,7 +413,7 @@ func (b *Broker) request(ctx context.Context, m Message, e *inproc.Expected) (Me
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		err := p.engine.PublishRequest(ctx, m.toEngine())
+		err := p.engine.PublishRequest(ctx, m.toPublish())
 		sent = err == nil || errors.Is(err, engine.ErrNoSubscribers)
 		return err
 	})

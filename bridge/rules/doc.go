@@ -33,6 +33,10 @@
 // cross a bridge that the original message has already crossed. Only the number of these crossings
 // is kept.
 //
+// A result that is published gets the User Property shoal-key, so that it has the same ID if the
+// rule runs twice; see shoal.Message.ID. The exception is the result of a QoS 0 message that was
+// not queued and has no key.
+//
 // An action may give a result to a bridge that has no entry for the result's topic. A bridge to
 // MQTT then sends the result with at most QoS 1. A bridge to Kafka follows its first entry in Out.
 //

@@ -175,7 +175,10 @@ func TestPropertiesQoSAndRetain(t *testing.T) {
 			require.NoError(t, err)
 			require.Equal(t, want, fmt.Sprintf("%s %d %t %s", got.Payload, got.QoS, got.Retain,
 				got.Properties.ContentType.Value))
-			require.Equal(t, m.Properties.UserProperties, got.Properties.UserProperties)
+			list := got.Properties.UserProperties
+			require.Len(t, list, 2)
+			require.Equal(t, m.Properties.UserProperties, list[:1])
+			require.Equal(t, "shoal-key", list[1].Key)
 		}
 		require.EqualValues(t, 1, n.list().Items[0].Matched)
 	})

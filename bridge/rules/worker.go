@@ -166,10 +166,11 @@ func (w *worker) send(ctx context.Context, j *job, s *set, m, made *shoal.Messag
 	return w.handle(ctx, j, s, made, by)
 }
 
-// withOwnKey replaces the key that a result has from its source, if it has one. All results have
-// the same publisher, so the keys of different clients could collide.
+// withOwnKey gives a result a key that stands for its source and its action, so that the result has
+// the same ID if the session delivers the source again. The source's own key would not do: all
+// results have the same publisher, so the keys of different clients could collide.
 func withOwnKey(m shoal.Message, action string) shoal.Message {
-	if list := m.Properties.UserProperties; session.HasKey(list) {
+	if list := m.Properties.UserProperties; m.Queued() || session.HasKey(list) {
 		m.Properties.UserProperties = session.WithKey(list, session.KeyFor(m.ID(), list)+" "+action)
 	}
 	return m

@@ -54,12 +54,15 @@ func idOf(client *shoal.ClientInfo, key string) string {
 
 // due returns the message as it is published. Its publisher is then the application, so a key is
 // replaced by one that also stands for the client. Otherwise the keys of two clients could collide.
+// A key that does not count for a client is removed, because it would count for the application.
 func (m *Message) due() shoal.Message {
 	due := m.Message
 	list := due.Properties.UserProperties
 	keyed := session.Keyed{Publisher: due.Publisher, UserProperties: list}
 	if id, hasKey := keyed.ID(); hasKey {
 		due.Properties.UserProperties = session.WithKey(list, session.KeyFor(id.Bytes(), list))
+	} else if session.HasKey(list) {
+		due.Properties.UserProperties = session.WithKey(list, "")
 	}
 	return due
 }

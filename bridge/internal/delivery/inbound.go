@@ -9,6 +9,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/base/redact"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/topics"
 )
 
@@ -142,10 +143,13 @@ func (p *Inbound) Resend(ctx context.Context, m *shoal.Message) bool {
 		}
 		m.Acknowledge()
 	}
+	// The key is the bridge's own, so it is set again, which keeps PublishAsync from replacing it.
+	again, list := *m, m.Properties.UserProperties
+	again.Properties.UserProperties = session.WithKey(list, session.Key(list))
 	if why.Key == keyForbidden {
 		p.Host.SetAside(m, why)
 		m.Acknowledge()
-	} else if err := p.Host.PublishAsync(ctx, *m, finish); err != nil {
+	} else if err := p.Host.PublishAsync(ctx, again, finish); err != nil {
 		finish(err)
 	}
 	return true

@@ -242,7 +242,7 @@ func TestKeysOfTwoDevicesNeverCollide(t *testing.T) {
 				time.Sleep(time.Second)
 				var ids [][16]byte
 				for _, id := range []string{"a", "a", "b"} {
-					r.from.connect(0, id, user("fleet")).PublishWith(reading(r.topic, "1", "shoal-key", "1"))
+					r.from.connect(0, id, user("fleet")).PublishWith(reading(r.topic, "1", "shoal-key", "n1"))
 					time.Sleep(2 * time.Second)
 				}
 				for range 2 {
@@ -268,7 +268,7 @@ func TestStreamsKeepTheUserAndTheID(t *testing.T) {
 		require.NoError(t, err)
 		w := startSingle(t, withRules(shoal.WithHook(history))()...)
 		sub := durable(t, w.single, "t")
-		w.connect(0, "c", user("anna")).PublishWith(reading("t", "1", "shoal-key", "1"))
+		w.connect(0, "c", user("anna")).PublishWith(reading("t", "1", "shoal-key", "n1"))
 		live := takeMessage(t, sub)
 		read := collect(t, history.Read(t.Context(), "s", streams.Query{}))
 		require.Len(t, read, 1)

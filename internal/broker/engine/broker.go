@@ -113,6 +113,7 @@ type Broker struct {
 	refusalWarnings, lagWarnings *monitor.Warnings
 	// Strangers can fill handshakeWarnings, so they are apart from those about accepted clients.
 	handshakeWarnings, endWarnings *monitor.Warnings
+	hasWarnedOfCounter             atomic.Bool // see warnOfCounter
 	connectLines                   limits.ConnectLines
 	connectPauses                  limits.Pauses
 	depths                         queueDepths

@@ -150,6 +150,10 @@ func (c *Conn) publish(batch *Batch, m *publication) *connEnd {
 		return c.refuseOrHold(batch, m, refusalUntil(why, errTenantFull, metrics.DropBacklogFull))
 	}
 
+	if list := p.Properties.UserProperties; len(list) > 0 && !b.hasWarnedOfCounter.Load() {
+		c.warnOfCounter(p.TopicName, list)
+	}
+
 	// Let the application change the message, or take it. It may keep what it gets, so the message
 	// leaves the read buffer first. A held message has left it already.
 	if m.heldSince == 0 && b.showsToApplication(m) {
@@ -209,6 +213,16 @@ func (c *Conn) publish(batch *Batch, m *publication) *connEnd {
 func (b *Broker) showsToApplication(m *publication) bool {
 	return b.hooks.InterceptPublish != nil || len(b.hooks.Published) > 0 || m.call.handle != nil ||
 		b.addsPropertiesTo(m.packet.TopicName)
+}
+
+// warnOfCounter logs the first message of any client whose key does not count.
+func (c *Conn) warnOfCounter(topic string, list []packets.UserProperty) {
+	if core.HasBareCounter(list) && !c.b.hasWarnedOfCounter.Swap(true) {
+		c.logger().Warn("a shoal-key that is a plain number below a billion is ignored without a "+
+			"valid shoal-time, because counters restart, so duplicates of such messages are not "+
+			"recognised; state the time, or add a prefix if the counter never restarts; this is "+
+			"logged only once", "topic", strings.Clone(topic))
+	}
 }
 
 // prepare gives a message to the interceptors, and then to its Handler.

@@ -77,6 +77,7 @@ type Delivery struct {
 	done atomic.Bool
 
 	aside atomic.Pointer[string] // the reason of SetAside
+	parts atomic.Pointer[parts]  // nil until KeyForPart is called
 
 	answered atomic.Bool // by Acknowledge or Refuse
 	held     atomic.Bool

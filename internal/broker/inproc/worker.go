@@ -201,6 +201,9 @@ func (w *Worker) call(ctx context.Context, items []*Item, slot int) error {
 	if wasRefused {
 		defer w.b.AssumeHandler()()
 	}
+	for _, it := range items {
+		it.Delivery.forgetParts()
+	}
 	err := guard.Call(w.b.Logger(), func() error { return w.handle(w.b.ForHandler(ctx), items) })
 	if err != nil && (ctx.Err() != nil || w.isStopping()) {
 		w.record(slot, nil) // the Handler was interrupted, which is not its fault

@@ -42,8 +42,8 @@ func TestEachPartOfAMessageChangesItsID(t *testing.T) {
 		"payload":        func(k *Keyed) { k.Payload = []byte("22") },
 		"key":            func(k *Keyed) { k.UserProperties = named("2", "1799496000250") },
 		"time":           func(k *Keyed) { k.UserProperties = named("1", "1799496000251") },
-		"invalid time":   func(k *Keyed) { k.UserProperties = named("1", "17") },
-		"another one":    func(k *Keyed) { k.UserProperties = named("1", "18") },
+		"invalid time":   func(k *Keyed) { k.UserProperties = named("n1", "17") },
+		"another one":    func(k *Keyed) { k.UserProperties = named("n1", "18") },
 	} {
 		k := base
 		change(&k)
@@ -55,6 +55,21 @@ func TestEachPartOfAMessageChangesItsID(t *testing.T) {
 	}
 	_, hasKey := (&Keyed{UserProperties: append(named("1", ""), named("", "")...)}).ID()
 	require.False(t, hasKey, "the last property counts")
+}
+
+func TestOnlyAClientsBareCounterIsNoKey(t *testing.T) {
+	for key, isCounter := range map[string]bool{
+		"0": true, "-7": true, "00000000000000000000042": true, "999999999": true,
+		"1000000000": false, "-8123456789": false, "99999999999999999999": false, "7-1": false,
+		"readings/0/1": false, KeyFor([16]byte{}, nil): false,
+	} {
+		for publisher, isClient := range map[string]bool{
+			"door": true, "$shoal/tenant/acme/door": true, "": false, "$shoal/bridge/b": false,
+		} {
+			_, hasKey := (&Keyed{Publisher: publisher, UserProperties: named(key, "")}).ID()
+			require.Equal(t, !isCounter || !isClient, hasKey, "%q from %q", key, publisher)
+		}
+	}
 }
 
 // Databases keep these IDs, so a later release must derive the same ones.
@@ -70,7 +85,7 @@ func TestCopiesKeepOneIDOverAnyNumberOfHops(t *testing.T) {
 	for _, stated := range []string{"", "17", "1799496000250"} {
 		var ids [2]ID
 		for i := range ids {
-			k := Keyed{Publisher: "device", UserProperties: named("1", stated)}
+			k := Keyed{Publisher: "device", UserProperties: named("n1", stated)}
 			for hop := range 3 {
 				id, _ := k.ID()
 				list := WithKey(k.UserProperties, KeyFor(id.Bytes(), k.UserProperties))
