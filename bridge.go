@@ -190,6 +190,7 @@ type BridgeStatus struct {
 	Published   uint64        // messages from the bridge that were accepted
 	Failed      uint64        // messages from the bridge that were not accepted
 	Lag         int64         // messages that wait in the other system; see BridgeHost.SetLag
+	Duplicates  uint64        // the part of Delivered that the other system had already
 
 	// Problem explains why the bridge is not delivering, or is "". It is set if the bridge has
 	// called BridgeHost.SetProblem, if its Run fails, if dead letters cannot be stored, or if the
@@ -628,3 +629,9 @@ func (h *BridgeHost) SetAsideIncoming(ctx context.Context, m Message, why Refusa
 //
 //go:noinline
 func (h *BridgeHost) SetLag(messages int64) { hostOf(h).SetLag(messages) }
+
+// CountDuplicates counts messages that the bridge acknowledges without delivering them, because the
+// other system has them already, for [BridgeStatus].
+//
+//go:noinline
+func (h *BridgeHost) CountDuplicates(messages uint64) { hostOf(h).CountDuplicates(messages) }

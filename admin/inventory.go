@@ -60,7 +60,7 @@ func (h *Handler) bridges(ctx context.Context, _ *call, _ nothing) (api.Page[api
 				Failed: b.Failed, Restarts: b.Restarts, LastError: b.LastError,
 				LastErrorAt: b.LastErrorAt, Problem: b.Problem,
 				ProblemSince: b.ProblemSince, OldestAge: b.OldestAge.Seconds(),
-				SetAside:    b.SetAside,
+				SetAside: b.SetAside, Duplicates: b.Duplicates,
 				DeadLetters: b.DeadLetters, DeadLetterBytes: b.DeadLetterBytes,
 				Queues: each(b.Queues, bridgeQueueOf),
 			})

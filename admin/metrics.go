@@ -234,6 +234,9 @@ func (c *collector) collectBridges(emit emitter) {
 			Name: br.Name, SetAside: br.SetAside, Kept: br.DeadLetters, Bytes: br.DeadLetterBytes,
 		})
 		counter("shoal_bridge_delivered_total", "Messages that the bridge has delivered.", br.Delivered)
+		counter("shoal_bridge_duplicates_total",
+			"Delivered messages that the bridge has skipped, because the other system had them already.",
+			br.Duplicates)
 		counter("shoal_bridge_published_total", "Messages of the bridge that were accepted.",
 			br.Published)
 		counter("shoal_bridge_failed_total", "Messages of the bridge that were not accepted.",

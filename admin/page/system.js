@@ -57,7 +57,7 @@ export function bridges(_, signal) {
     ["Backlog", (b) => [count(b.queued), b.queued > 0 && h("small", {}, bytes(b.queued_bytes))], "number"],
     ["Oldest", (b) => (b.queued > 0 || b.oldest_age > 0 ? span(b.oldest_age) : "–"), "number"],
     ["Queues", bridgeQueues, "tight"],
-    ["Out", (b) => count(b.delivered), "number"],
+    ["Out", (b) => [count(b.delivered), b.duplicates > 0 && h("small", {}, `${count(b.duplicates)} skipped as duplicates`)], "number"],
     ["Dead letters", (b) => (b.dead_letters ? h("a", { href: href("bridge-letters", { bridge: b.name }) }, count(b.dead_letters)) : 0), "number"],
     ["In", (b) => [count(b.published), b.failed > 0 && h("small", "alarming", `${count(b.failed)} refused`)], "number"],
     ["Restarts", (b) => count(b.restarts), "number"],

@@ -54,7 +54,16 @@
 //
 // The same table recognises a message that its publisher or a site's bridge has repeated with a
 // key; see shoal.Message.ID. Such a message needs a row of its own in shoal_keys, while 64 others
-// share one. docs/performance.md has the cost.
+// share one. docs/performance.md has the cost. shoal.BridgeStatus.Duplicates counts the messages
+// that were left out.
+//
+// The keys belong to the table for which they were written. A table with another name, or one that
+// was dropped and created again, gets all messages of a replay. A table that was only emptied does
+// not, and neither does one that was renamed. A table that is restored from a dump is a new one, so
+// a message that is repeated across the restore becomes a second row.
+//
+// Release 0.11 did not record the table of its keys. They count for the first table that the bridge
+// is given which is not empty, and which is older than the oldest key.
 //
 // # Errors
 //

@@ -171,7 +171,7 @@ func TestWithServer(t *testing.T) {
 		"Standard": standardColumns, "Expressions": expressions, "Refused": refusedRows,
 		"Repeated": repeatedBatch, "Existing": existingTable, "Privileges": privileges,
 		"Waiting": waitingBeyondTheLimitsOfClients, "Grafana": grafana, "Tenants": allTenants,
-		"Keys": keyedMessages,
+		"Keys": keyedMessages, "Replay": replayIntoNewTables, "Upgrade": keysOfRelease11,
 	} {
 		t.Run(name, func(t *testing.T) { run(t, newDatabase(t, s)) })
 	}
@@ -320,9 +320,10 @@ func repeatedBatch(t *testing.T, d *database) {
 	awaitWritten(t, b)
 	require.Equal(t, []string{"201 200"}, d.texts(t, counts))
 
-	d.exec(t, "UPDATE shoal_keys SET time = now() - interval '9 days' WHERE block <> (SELECT block FROM shoal_keys LIMIT 1)")
+	d.exec(t, `UPDATE shoal_keys SET time = now() - interval '9 days'
+		WHERE block <> (SELECT block FROM shoal_keys WHERE bridge = 'postgres' LIMIT 1)`)
 	require.NoError(t, d.with(t, func(c *pgx.Conn) error { return postgres.Prune(t.Context(), c, "postgres") }))
-	require.Equal(t, []string{"1"}, d.texts(t, "SELECT count(*)::text FROM shoal_keys"))
+	require.Equal(t, []string{"1"}, d.texts(t, "SELECT count(*)::text FROM shoal_keys WHERE bridge = 'postgres'"))
 }
 
 // everybody accepts each client under its user name.

@@ -14,6 +14,8 @@ import (
 
 // table is the table of messages as the database has it.
 type table struct {
+	name    string // quoted
+	oid     uint32
 	columns []column // those that are written
 	copy    string   // the statement
 }
@@ -35,11 +37,15 @@ func prepareTable(ctx context.Context, conn *pgx.Conn, id pgx.Identifier, wanted
 	if err := createUnlessExists(ctx, conn, name, create); err != nil {
 		return nil, err
 	}
+	oid, err := oidOf(ctx, conn, name)
+	if err != nil {
+		return nil, err
+	}
 	types, err := columnTypes(ctx, conn, name)
 	if err != nil {
 		return nil, err
 	}
-	t := new(table)
+	t := &table{name: name, oid: oid}
 	var names []string
 	for _, c := range wanted {
 		has, exists := types[c.name]
@@ -65,6 +71,12 @@ func prepareTable(ctx context.Context, conn *pgx.Conn, id pgx.Identifier, wanted
 	}
 	t.copy = fmt.Sprintf("COPY %s (%s) FROM STDIN", name, strings.Join(names, ", "))
 	return t, nil
+}
+
+// oidOf returns the OID of a table, or 0 if there is no such table.
+func oidOf(ctx context.Context, conn *pgx.Conn, name string) (oid uint32, err error) {
+	err = conn.QueryRow(ctx, "SELECT coalesce(to_regclass($1)::oid, 0::oid)", name).Scan(&oid)
+	return oid, err
 }
 
 // otherCase finds a table whose name differs only in case from that of a missing one. SQL turns

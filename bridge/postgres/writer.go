@@ -90,14 +90,17 @@ func (w *writer) open(ctx context.Context) error {
 	return err
 }
 
-// connect connects if there is no connection, reads the table, and creates what is missing.
+// connect connects if there is no connection, reads the table, and creates what is missing. It asks
+// each time whether the table has been replaced, because the new one has keys of its own.
 func (w *writer) connect(ctx context.Context) (err error) {
-	if w.conn != nil && w.table != nil {
-		return nil
-	}
 	ctx, cancel := context.WithTimeout(ctx, w.b.cfg.Timeout)
 	defer cancel()
 	connected := w.conn != nil
+	if connected && w.table != nil {
+		if oid, err := oidOf(ctx, w.conn, w.table.name); err != nil || oid == w.table.oid {
+			return err
+		}
+	}
 	if !connected {
 		w.conn, err = pgx.ConnectConfig(ctx, w.b.conn)
 		if err != nil {
@@ -107,10 +110,13 @@ func (w *writer) connect(ctx context.Context) (err error) {
 	w.stale = false
 	w.tableAt = time.Now()
 	w.table, err = prepareTable(ctx, w.conn, w.b.cfg.table(), w.b.columns)
-	if err != nil || connected {
+	if err == nil && !connected {
+		err = w.keys.prepare(ctx, w.conn, &w.b.cfg)
+	}
+	if err != nil {
 		return err
 	}
-	return w.keys.prepare(ctx, w.conn, &w.b.cfg)
+	return w.keys.useTable(ctx, w.conn, w.table.oid)
 }
 
 func (w *writer) disconnect(ctx context.Context) {
@@ -136,8 +142,10 @@ func (w *writer) commit(ctx context.Context, rows []row) error {
 	conn := w.conn.PgConn()
 	w.data = w.data[:0]
 	err := conn.Exec(ctx, fmt.Sprintf(begin, w.b.cfg.Timeout.Milliseconds())).Close()
+	var duplicates uint64
 	if err == nil {
-		err = w.keys.claim(ctx, w.conn, rows, func(r *row) { w.data = append(w.data, r.line...) })
+		duplicates, err = w.keys.claim(ctx, w.conn, rows,
+			func(r *row) { w.data = append(w.data, r.line...) })
 	}
 	if err != nil {
 		w.disconnect(ctx)
@@ -151,6 +159,7 @@ func (w *writer) commit(ctx context.Context, rows []row) error {
 		w.data = nil // after an error, CopyFrom may still be reading it
 	}
 	if err == nil {
+		w.h.CountDuplicates(duplicates)
 		return nil
 	}
 	failure := classify(ctx, err)

@@ -29,6 +29,7 @@ type Bridge struct {
 	Queued      int       `json:"queued" doc:"messages that wait or are not acknowledged"`
 	QueuedBytes int       `json:"queued_bytes"`
 	Delivered   uint64    `json:"delivered" doc:"messages that the bridge has delivered to the other system"`
+	Duplicates  uint64    `json:"duplicates" doc:"the delivered messages that it has skipped, because the other system had them already"`
 	Published   uint64    `json:"published" doc:"messages from the bridge that were accepted"`
 	Failed      uint64    `json:"failed" doc:"messages from the bridge that were not accepted"`
 	Restarts    uint64    `json:"restarts"`

@@ -188,6 +188,7 @@ type Bridge struct {
 	SetAside                     uint64
 	DeadLetters, DeadLetterBytes int
 	Queues                       []BridgeQueue `json:",omitempty"`
+	Duplicates                   uint64        `json:",omitzero"`
 }
 
 // BridgeQueue describes a queue of a bridge; see shoal.BridgeQueue.

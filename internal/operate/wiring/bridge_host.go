@@ -38,8 +38,8 @@ type BridgeHost struct {
 	spread  atomic.Bool
 	lag     atomic.Int64
 
-	published, failed, delivered, setAside atomic.Uint64
-	letters                                deadletters.Recent
+	published, failed, delivered, setAside, duplicates atomic.Uint64
+	letters                                            deadletters.Recent
 
 	mu       sync.Mutex
 	state    BridgeState

@@ -39,6 +39,7 @@ type BridgeStatus struct {
 	OldestAge                    time.Duration
 	Delivered, Published, Failed uint64
 	Lag                          int64
+	Duplicates                   uint64
 	Problem                      string
 	ProblemSince                 time.Time
 	SetAside                     uint64
@@ -69,7 +70,7 @@ func (bs *Bridges) Describe() (list []inventory.Bridge) {
 			Published: s.Published, Failed: s.Failed, LastError: warning, LastErrorAt: at,
 			Problem: line, ProblemSince: s.ProblemSince, OldestAge: s.OldestAge,
 			SetAside: s.SetAside, DeadLetters: s.DeadLetters, DeadLetterBytes: s.DeadLetterBytes,
-			Queues: reshape.To[[]inventory.BridgeQueue](s.Queues),
+			Duplicates: s.Duplicates, Queues: reshape.To[[]inventory.BridgeQueue](s.Queues),
 		})
 	}
 	return list
@@ -88,6 +89,9 @@ func (bs *Bridges) addTo(w *inspect.Wiring) {
 
 // SetLag reports how many messages wait for the bridge in the other system.
 func (h *BridgeHost) SetLag(messages int64) { h.lag.Store(messages) }
+
+// CountDuplicates counts messages that the other system had already.
+func (h *BridgeHost) CountDuplicates(messages uint64) { h.duplicates.Add(messages) }
 
 // SetProblem reports why the bridge cannot deliver at present, or with nil that it can again.
 func (h *BridgeHost) SetProblem(err error) {
@@ -167,7 +171,7 @@ func (h *BridgeHost) enter(state BridgeState, err error) {
 
 func (h *BridgeHost) report() BridgeStatus {
 	st := BridgeStatus{Name: h.name, Published: h.published.Load(), Failed: h.failed.Load()}
-	st.Lag = h.lag.Load()
+	st.Lag, st.Duplicates = h.lag.Load(), h.duplicates.Load()
 	h.mu.Lock()
 	st.State = h.state
 	st.Since = h.since

@@ -45,8 +45,12 @@ func (c *ctl) bridges() *cobra.Command {
 					if b.Queued > 0 {
 						oldest = span(b.OldestAge)
 					}
+					out := fmt.Sprint(b.Delivered)
+					if b.Duplicates > 0 {
+						out += fmt.Sprintf(" (%d duplicates)", b.Duplicates)
+					}
 					return []any{
-						word(b.Name), word(b.Node), b.State, since(b.Since), b.Queued, b.Delivered,
+						word(b.Name), word(b.Node), b.State, since(b.Since), b.Queued, out,
 						b.Published, oldest, b.DeadLetters, bridgeQueues(&b), bridgeError(&b),
 					}
 				},
