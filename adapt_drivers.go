@@ -105,6 +105,14 @@ func (a storageAdapter) Volatile() bool {
 	return ok && teller.Volatile()
 }
 
+func (a storageAdapter) Degraded() string {
+	defer a.panics.Recover(nil)
+	if teller, ok := a.Storage.(DegradedTeller); ok {
+		return teller.Degraded()
+	}
+	return ""
+}
+
 func (a storageAdapter) Full(ctx context.Context) bool {
 	defer a.panics.Recover(nil)
 	teller, ok := a.Storage.(FullTeller)

@@ -238,6 +238,7 @@ type nilStorage struct {
 	RoomTeller
 	DiskTeller
 	VolatileTeller
+	DegradedTeller
 	StorageAdviser
 	StorageWarner
 	RunTeller

@@ -156,6 +156,16 @@ type VolatileTeller interface {
 	Volatile() bool
 }
 
+// DegradedTeller is for authors of Storage drivers: an optional interface of a [PagedStorage] whose
+// server has replicas. Degraded returns what is wrong and how to correct it while a failover could
+// lose confirmed data, and otherwise "". The text is a problem of the [ClusterStatus]. Meanwhile
+// the broker keeps copies of new messages as far as its memory allows, and the limits of the queues
+// stay the same. Degraded is called often, and with locks held: it must not block or call the
+// broker.
+type DegradedTeller interface {
+	Degraded() string
+}
+
 // FullTeller is for authors of Storage drivers: an optional interface of a [Storage] that has a
 // limit, and keeps a reserve beyond it. While Full returns true, the broker refuses messages that
 // it would have to store, and commits the small changes with which clients empty their queues. It

@@ -39,7 +39,7 @@ func (s *Store) check(ctx context.Context, l *layout) (advice []string, err erro
 		if err != nil {
 			return nil, fmt.Errorf("redis: ask %s for its settings: %w", addr, err)
 		}
-		more, err := set.judge(addr, s.eviction)
+		more, err := set.judge(addr, s.eviction, s.managed)
 		if err != nil {
 			return nil, err
 		}
@@ -87,8 +87,8 @@ func (n server) settingsInInfo(ctx context.Context) (set settings, err error) {
 }
 
 // judge returns advice for bad settings. It returns an error if the server evicts keys, unless
-// eviction is set.
-func (set *settings) judge(addr string, eviction bool) (advice []string, err error) {
+// eviction is set. A managed service needs no append-only file.
+func (set *settings) judge(addr string, eviction, managed bool) (advice []string, err error) {
 	if evicts(set.policy) && !eviction {
 		return nil, fmt.Errorf("%w: %s, or accept the loss with redis.WithEviction (redis.eviction)",
 			ErrEvicts, policyAdvice(addr, set.policy))
@@ -106,11 +106,11 @@ func (set *settings) judge(addr string, eviction bool) (advice []string, err err
 	case set.policy == "": // nothing else is known either
 	case set.aof == "yes" && set.fsync != "" && set.fsync != "always":
 		say("appendfsync of %s is %s: a crash of its machine may lose the last writes; set it to always if nothing may be lost", addr, set.fsync)
-	case set.aof == "yes":
+	case set.aof == "yes", managed:
 	case set.save == "never":
 		say("%s stores nothing on disk, so a restart loses everything; %s", addr, enableAOF)
 	case set.save == "":
-		say("appendonly of %s is no, and it is unknown whether the server takes snapshots: a restart may lose confirmed data; %s", addr, enableAOF)
+		say("appendonly of %s is no, and it is unknown whether the server takes snapshots: a restart may lose confirmed data, so the queues are kept in memory too, and have its smaller limits; for a managed service with a replica, use redis.WithManaged (redis.managed), and otherwise %s", addr, enableAOF)
 	default:
 		say("%s has only snapshots (save %q): a restart loses everything since the last one; %s", addr, set.save, enableAOF)
 	}
@@ -138,8 +138,8 @@ func policyAdvice(addr, policy string) string {
 }
 
 // Advice implements shoal.StorageAdviser. It returns what the last call of Open has found in
-// the configuration of the servers, their [Store.Warnings], and which of them refuse to wait for
-// their replicas now.
+// the configuration of the servers, their [Store.Warnings], the text of [Store.Degraded], and which
+// of them refuse to wait for their replicas now.
 func (s *Store) Advice() []string {
 	s.mu.RLock()
 	advice := slices.Clone(s.advice)
@@ -148,6 +148,9 @@ func (s *Store) Advice() []string {
 		if !slices.Contains(advice, text) {
 			advice = append(advice, text)
 		}
+	}
+	if text := s.Degraded(); text != "" {
+		advice = append(advice, text)
 	}
 	l := cmp.Or(s.layout.Load(), new(layout))
 	for _, name := range slices.Sorted(maps.Keys(l.shards)) {
@@ -161,13 +164,13 @@ func (s *Store) Advice() []string {
 }
 
 // Runs implements shoal.RunTeller with the run_id of all primary servers. It leaves out servers
-// that do not answer.
+// that do not answer, or do not reveal it.
 func (s *Store) Runs(ctx context.Context) (ids []string, err error) {
 	if _, err := s.use(); err != nil {
 		return nil, fmt.Errorf("redis: runs: %w", err)
 	}
 	for _, node := range s.layout.Load().primaries() {
-		if id, e := node.run(ctx); e != nil {
+		if id, e := node.run(ctx); e != nil && !lacksCommand(e) {
 			err = e
 		} else if id != "" {
 			ids = append(ids, id)

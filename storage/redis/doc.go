@@ -77,9 +77,10 @@
 // A Store is a [shoal.PagedFencedStorage]: the messages for a client that is offline or has fallen
 // behind are kept only in Redis. They are kept in memory too if [WithQueuesInMemory] is set, or if
 // the Store is [Store.Volatile]. A server without an append-only file is volatile even if it has
-// replicas, unless it is a managed service. A node of a cluster keeps them in memory too while its
+// replicas, unless [WithManaged] is set. A node of a cluster keeps them in memory too while its
 // queues are smaller than 32 MiB, and otherwise for a few seconds or until it has written 16 MiB
-// more, so that it can write them again.
+// more, so that it can write them again. While a primary lacks a replica, the Store is
+// [Store.Degraded], and brokers keep copies of new messages as far as their memory allows.
 //
 // A body of 256 bytes or more is stored once for all sessions that wait for it. If the nodes of a
 // cluster share a Redis Cluster, it is stored with each session instead. When a session ends, its

@@ -29,15 +29,16 @@ type Store struct {
 	// eviction accepts a server that evicts keys.
 	eviction       bool
 	queuesInMemory bool
+	managed        bool
 	maxReplicas    int
 
-	layout    atomic.Pointer[layout] // nil until the Store is open; replaced with mu held
-	moving    movingSlots
-	volatile  atomic.Bool
-	isManaged map[string]bool // by replication ID; only checkVolatile uses it
-	life      context.Context //nolint:containedctx // a goroutine begins with each new primary
-	stop      func()
-	running   sync.WaitGroup
+	layout   atomic.Pointer[layout] // nil until the Store is open; replaced with mu held
+	moving   movingSlots
+	volatile atomic.Bool
+	census   census
+	life     context.Context //nolint:containedctx // a goroutine begins with each new primary
+	stop     func()
+	running  sync.WaitGroup
 
 	mu     sync.RWMutex // guards the fields below; held only for a short time
 	client *redisconn.Client
@@ -60,9 +61,14 @@ func WithPrefix(prefix string) Option { return func(s *Store) { s.prefix = prefi
 
 // WithQueuesInMemory makes brokers keep the whole queue of each session in memory too, so that the
 // nodes of a cluster can write it again if Redis loses its data. Give it to all nodes or to none.
-// While Redis has neither an append-only file nor a replica, brokers keep the queues in memory even
-// without this option.
+// While the Store is [Store.Volatile], brokers keep the queues in memory even without this option.
 func WithQueuesInMemory() Option { return func(s *Store) { s.queuesInMemory = true } }
+
+// WithManaged says that Redis is a managed service, which replaces a failed primary by its replica
+// and never restarts it with older data. A primary with a replica then needs no append-only file.
+// Do not use it for a server of your own, because a primary that restarts empty also empties its
+// replicas.
+func WithManaged() Option { return func(s *Store) { s.managed = true } }
 
 // WithClientOption changes the options of the Redis client after the URL was parsed, such as
 // credentials, TLS and timeouts.
@@ -120,7 +126,7 @@ func (s *Store) Open(ctx context.Context) error {
 		client.Close()
 		return err
 	}
-	s.checkVolatile(ctx, l)
+	s.checkPrimaries(ctx, l)
 	if err := s.start(client, l, advice); err != nil {
 		return err
 	}

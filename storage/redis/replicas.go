@@ -74,6 +74,15 @@ func (r *replicas) await(ctx context.Context) (int, error) {
 	}
 }
 
+func (r *replicas) isCounted() bool {
+	select {
+	case <-r.counted:
+		return true
+	default:
+		return false
+	}
+}
+
 func (r *replicas) count() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()

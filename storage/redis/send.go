@@ -2,6 +2,7 @@ package redis
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -117,6 +118,9 @@ func (s *Store) sendTo(ctx context.Context, on shard, calls []*call) {
 	results := commitScript.run(ctx, on.Client, scripts, wait...)
 	if replicas > 0 {
 		err = on.replicas.confirm(results[len(calls)], replicas, began)
+		if errors.Is(err, errReplicaLost) { // brokers must know before a commit returns without it
+			s.census.noteLoss(s.layout.Load(), on.name, replicas)
+		}
 	}
 	for i, c := range calls {
 		c.stale, c.err = s.finish(c, results[i])

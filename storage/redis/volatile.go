@@ -8,43 +8,31 @@ import (
 
 // A primary without an append-only file restarts empty or from a snapshot, and then gives its
 // replicas the same data. So a replica is no protection. Managed services are the exception,
-// because they fail over instead. They do not know the command CONFIG, whereas another server at
-// most forbids it.
+// because they fail over instead. Nothing that a server says proves that it belongs to one, so the
+// operator has to say it.
 
 // Volatile implements shoal.VolatileTeller. It reports whether a primary has no append-only file,
-// unless it belongs to a managed service and has a replica that is online. A server that does not
-// reveal that counts as safe.
+// or does not reveal that. With [WithManaged], such a primary counts as safe, unless it is known to
+// have had no replica within the last hour.
 func (s *Store) Volatile() bool { return s.volatile.Load() }
 
-// checkVolatile brings Volatile up to date. While a primary does not answer, true stays true. Its
-// calls do not overlap.
-func (s *Store) checkVolatile(ctx context.Context, l *layout) {
+// checkPrimaries brings Volatile and Degraded up to date. While a primary does not answer, true
+// stays true. Its calls do not overlap.
+func (s *Store) checkPrimaries(ctx context.Context, l *layout) {
 	volatile := false
-	isManaged := make(map[string]bool)
-	for _, node := range l.primaries() {
-		fields, err := node.info(ctx, "persistence", "replication")
-		switch id := fields["master_replid"]; {
-		case err != nil:
+	for addr, node := range l.primaries() {
+		switch fields, err := node.info(ctx, "persistence", "replication"); {
+		case lacksCommand(err):
+			volatile = volatile || !s.managed
+		case err != nil || fields["role"] != "master":
 			volatile = volatile || s.Volatile()
-		case fields["role"] != "master" || fields["aof_enabled"] != "0":
-		case onlineReplicas(fields) == 0:
-			volatile = true
 		default:
-			is, isKnown := s.isManaged[id] // a server records each forbidden command
-			if !isKnown {
-				result := node.ask(ctx, "CONFIG", "GET", "appendonly")
-				if result.NonRedisError() != nil {
-					volatile = volatile || s.Volatile()
-					continue
-				}
-				is = answers(result.Error(), "unknown command")
-			}
-			isManaged[id] = is
-			volatile = volatile || !is
+			hadReplicas := s.census.noteListed(l, addr, promptReplicas(fields))
+			volatile = volatile || fields["aof_enabled"] != "1" && (!s.managed || !hadReplicas)
 		}
 	}
-	s.isManaged = isManaged
 	s.volatile.Store(volatile)
+	s.census.review(l)
 }
 
 // PromotedRuns implements shoal.FailoverTeller.

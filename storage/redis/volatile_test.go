@@ -65,8 +65,9 @@ func (c *nodes) publish(payload string) {
 func TestQueuesOutliveARedisWithoutAFile(t *testing.T) {
 	t.Parallel()
 	forEachSetUp(t, "with a replica", func(t *testing.T, start func(*testservers.Server) *nodes) {
-		const messages = 200     // a node keeps 32 MiB in any case
-		server := withoutFile(t) // it replicates without a snapshot on its disk
+		const messages = 200 // a node keeps 32 MiB in any case
+		// It replicates without a snapshot on its disk, and looks like a managed service.
+		server := withoutFile(t, "--rename-command", "CONFIG", "")
 		withoutFile(t).Follow(server)
 		c := start(server)
 		c.leaveSubscriber()
@@ -124,17 +125,42 @@ func TestVolatileFollowsTheServer(t *testing.T) {
 	withoutFile(t).Follow(server)
 	must(t, server, "ACL", "SETUSER", "app", "on", ">pw", "~*", "+@all", "-@dangerous", "+info")
 	store := openStore(t, "redis://app:pw@"+server.Addr())
-	require.True(t, store.Volatile(), "the server knows CONFIG, although this user may not call it")
+	require.True(t, store.Volatile())
 	must(t, server, "CONFIG", "SET", "appendonly", "yes")
 	becomes(store, false)
 
+	must(t, server, "ACL", "SETUSER", "app", "-info")
+	becomes(store, true)
+	require.True(t, openStore(t, "redis://app:pw@"+server.Addr()).Volatile(), "it hides its settings")
+	require.False(t, openStore(t, "redis://app:pw@"+server.Addr(), redis.WithManaged()).Volatile())
+
 	managed, replica := withoutFile(t, "--rename-command", "CONFIG", ""), withoutFile(t)
-	store = openStore(t, "redis://"+managed.Addr())
+	store = openStore(t, "redis://"+managed.Addr(), redis.WithManaged())
 	require.True(t, store.Volatile())
 	replica.Follow(managed)
 	becomes(store, false)
+	unsaid := openStore(t, "redis://"+managed.Addr())
+	require.True(t, unsaid.Volatile())
+	require.Contains(t, strings.Join(unsaid.Advice(), " "), "redis.managed")
+
 	replica.Kill()
-	becomes(store, true)
+	require.Eventually(t, func() bool { return store.Degraded() != "" },
+		timelimit.Of(30*time.Second), 20*time.Millisecond)
+	require.False(t, store.Volatile(), "the limits of the queues would shrink")
+}
+
+// A server that hides its settings counts as volatile, and cannot tell its runs either.
+func TestBrokersRestartOnARedisWithoutInfo(t *testing.T) {
+	t.Parallel()
+	forEachSetUp(t, "", func(t *testing.T, start func(*testservers.Server) *nodes) {
+		server := testservers.Redis(t)
+		must(t, server, "ACL", "SETUSER", "default", "-info", "-config")
+		c := start(server)
+		c.leaveSubscriber()
+		c.publish("kept")
+		c.stop()
+		start(server).connect(0, "sub", false).ExpectPublish("t", "kept")
+	})
 }
 
 // These things happen while no broker runs, so nobody can write the queues again.

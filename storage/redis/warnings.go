@@ -47,7 +47,7 @@ func (s *Store) watchServers() {
 		s.mu.Lock()
 		s.warnings = all
 		s.mu.Unlock()
-		s.checkVolatile(s.life, s.layout.Load())
+		s.checkPrimaries(s.life, s.layout.Load())
 	}
 }
 

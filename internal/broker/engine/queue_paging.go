@@ -63,7 +63,8 @@ type pager struct {
 	expiring chunks.Schedule // the ClientIDs by Paged.FirstExpiry
 	earlier  chan struct{}   // an entry of expiring is new
 
-	restored atomic.Int64 // the bytes that count for staysInStore
+	restored  atomic.Int64 // the bytes that count for staysInStore
+	isCopying atomic.Bool  // watchCopies runs
 }
 
 // hasTinyWindow reports whether even the smallest backlogs go to the disk of a node; see

@@ -34,7 +34,8 @@ func (s *Session) queueMode() queueMode {
 	return queueMode{
 		lives: s.phase.Lives(), isComplete: isComplete, keepsExpired: isStream,
 		mayPageOut: isComplete && s.isPersistent() && !staysWhole && !s.place.isOffered() &&
-			b.pager != nil && b.pager.store.Pages() && !b.keepsSharedBacklog(isStream),
+			b.pager != nil && b.pager.store.Pages() && !b.keepsSharedBacklog(isStream) &&
+			!b.keepsCopies(),
 		isAboutToMove: s.isAboutToMove(), isElsewhere: s.isAtAnotherNode(),
 		waitsForMemory:  b.limits.HoldsBackLarge() && s.system == nil,
 		isStalled:       s.stalled.Load() || stall != nil && stall.Redelivers(),

@@ -35,6 +35,9 @@ func (p *Application) describe() inspect.Wiring {
 	p.Subscriptions.describe(&w, onNode(p.b))
 	p.describeExtensions(&w)
 	w.Problems = append(w.Problems, p.gateProblems()...)
+	if problem := p.b.StoreDegraded(); problem != "" {
+		w.Problems = append(w.Problems, problem)
+	}
 	w.Warnings = append(w.Warnings, p.cfg.StoreWarnings()...)
 	for _, name := range p.cfg.Handlers {
 		w.Others = append(w.Others, "the publish handler "+name)

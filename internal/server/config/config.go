@@ -276,6 +276,7 @@ type Redis struct {
 	Prefix  string       `key:"prefix" empty:"literal" default:"shoal" doc:"prefix of all keys in Redis"`
 
 	QueuesInMemory bool `key:"queues-in-memory" empty:"allowed" doc:"keep backlogs in memory as well, so that they survive if Redis loses its data, even if Redis has an append-only file or a replica; set it on all nodes or on none"`
+	Managed        bool `key:"managed" empty:"allowed" doc:"Redis is a managed service that replaces a failed primary by its replica, so backlogs need no copy in memory although it has no append-only file; never set it for a server of your own"`
 	Replicas       int  `key:"replicas" empty:"allowed" doc:"maximum number of replicas of a primary that a write waits for; without this key, it waits for all running replicas"`
 	Eviction       bool `key:"eviction" empty:"allowed" doc:"accept a Redis whose maxmemory-policy evicts any key, such as allkeys-lru; evicted sessions and messages are lost"`
 }

@@ -36,6 +36,9 @@ func redisStore(l *config.Loaded) (store *redis.Store, where string) {
 	if l.Redis.QueuesInMemory {
 		options = append(options, redis.WithQueuesInMemory())
 	}
+	if l.Redis.Managed {
+		options = append(options, redis.WithManaged())
+	}
 	if l.Redis.Eviction {
 		options = append(options, redis.WithEviction())
 	}

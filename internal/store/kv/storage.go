@@ -29,6 +29,11 @@ type VolatileTeller interface {
 	Volatile() bool
 }
 
+// DegradedTeller is the internal form of shoal.DegradedTeller, which has the documentation.
+type DegradedTeller interface {
+	Degraded() string
+}
+
 // FullTeller is the internal form of shoal.FullTeller, which has the documentation.
 type FullTeller interface {
 	Full(ctx context.Context) bool
