@@ -173,6 +173,7 @@ declare namespace Api {
     dead_letter_bytes: number;
     dead_letters: number;
     delivered: number;
+    duplicates: number;
     failed: number;
     last_error?: string;
     last_error_at?: string;
