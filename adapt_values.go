@@ -111,8 +111,8 @@ func (m *Message) toPublish() engine.Message {
 	converted := m.toEngine()
 	if list := m.Properties.UserProperties; session.IsReceived(list) {
 		var key string
-		if d := deliveryOf(m); d != nil {
-			key = d.KeyForPart(m.TopicName, m.Payload, list)
+		if m.ID() != [16]byte{} {
+			key = deliveryOf(m).KeyForPart(m.TopicName, m.Payload, list)
 		}
 		converted.Properties.UserProperties = session.WithKey(list, key)
 	}
