@@ -44,6 +44,7 @@ type hooks struct {
 	node          []NodeObserver
 	reserved      []string  // see TopicReserver
 	services      []Service // see ServiceHook
+	copies        []access.Copies
 }
 
 // addHooks registers the values of WithHook.
@@ -85,6 +86,10 @@ func (h *hooks) add(option string, v any) (found bool, err error) {
 	if hook, ok := v.(ServiceHook); ok {
 		r.found = true
 		h.services = append(h.services, hook.Services()...)
+	}
+	if copies, ok := v.(access.Copies); ok {
+		r.found = true
+		h.copies = append(h.copies, copies)
 	}
 	if hook, ok := v.(OptionalHooks); ok {
 		for _, further := range hook.OptionalHooks() {
@@ -204,7 +209,7 @@ func methodsOfHooks(t reflect.Type) map[string]reflect.Type {
 // toEngine returns the functions with which the engine calls the hooks. Events without a hook get
 // none, so that the engine does not prepare them.
 func (h *hooks) toEngine() engine.Hooks {
-	e := engine.Hooks{Reserved: h.reserved}
+	e := engine.Hooks{Reserved: h.reserved, Copies: h.copies}
 	if len(h.connect) > 0 {
 		e.InterceptConnect = h.interceptConnect
 	}

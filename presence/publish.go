@@ -19,7 +19,8 @@ import (
 // Topic is the first level of the topics of [Config].Publish. The second one is the ClientID, with
 // %25, %2F, %2B and %23 for the characters % / + #, and cut after 200 bytes. The payload is the
 // [Event] as JSON, with QoS 1 and without RETAIN. The filter "#" does not match these topics
-// [MQTT-4.7.2-1], and no client can publish to them.
+// [MQTT-4.7.2-1], and no client can publish to them. A client gets the events of the tenants'
+// clients only if an access rule or your own [shoal.Authorizer] allows the subscription.
 const Topic = "$presence"
 
 const (

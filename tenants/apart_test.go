@@ -273,13 +273,42 @@ func TestPresenceNamesTheTenantAndTheOwnID(t *testing.T) {
 		tracker := presence.New(presence.Config{Publish: true, Logger: quiet})
 		w, _ := startSingle(t, setup{options: []shoal.Option{shoal.WithHook(tracker)}})
 		go func() { assert.NoError(t, tracker.Run(t.Context(), w.single)) }()
-		watcher := w.connect(0, "", "watcher")
 		time.Sleep(time.Second)
-		watcher.Subscribe(1, presence.Topic+"/+")
+		watcher, err := w.single.Subscribe(t.Context(), []string{presence.Topic + "/+"}, shoal.SubscribeOptions{})
+		require.NoError(t, err)
 		w.connect(0, "acme", "d1")
-		require.Contains(t, string(watcher.Receive().Payload), `{"client_id":"$shoal/tenant/acme/d1","tenant":"acme","own_id":"d1","online":true`)
+		m, err := watcher.Next(t.Context())
+		require.NoError(t, err)
+		require.Contains(t, string(m.Payload), `{"client_id":"$shoal/tenant/acme/d1","tenant":"acme","own_id":"d1","online":true`)
 		e, err := tracker.Get(t.Context(), shoal.TenantPrefix("acme")+"d1")
 		require.NoError(t, err)
 		require.Equal(t, []any{"acme", "d1", true}, []any{e.Tenant, e.OwnID, e.Online})
+	})
+}
+
+// The permissions of a subscription are neither stored nor moved with its session.
+func TestPresenceStaysHiddenFromASessionThatMoves(t *testing.T) {
+	inCluster(t, setup{}, func(t *testing.T, w *world) {
+		publish := func(node int) {
+			for _, level := range []string{"$shoal%2Ftenant%2Facme%2Fd1", "plain"} {
+				m := shoal.Message{TopicName: presence.Topic + "/" + level, QoS: 1}
+				require.NoError(t, w.broker(node).Publish(t.Context(), m))
+			}
+		}
+		expectOnlyPlain := func(c *mqtttest.Client) {
+			require.Equal(t, presence.Topic+"/plain", c.Receive().TopicName)
+			c.ExpectNoMessage(time.Second)
+		}
+		w.connect(0, "", "outsider", persistent).Subscribe(1, presence.Topic+"/#")
+		moved := w.connect(1, "", "outsider", persistent)
+		publish(0)
+		expectOnlyPlain(moved)
+
+		w.kill(1)
+		publish(0)
+		restored := w.connect(2, "", "outsider", persistent)
+		expectOnlyPlain(restored)
+		publish(0)
+		expectOnlyPlain(restored)
 	})
 }

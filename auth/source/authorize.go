@@ -98,6 +98,7 @@ func (a *Authenticator) decide(ctx context.Context, r *shoal.AccessRequest, clos
 		access.AdmitSuperuser(ctx)
 		return acl.Allowed, nil
 	}
+	asksForPart := access.AsksForPart(ctx)
 	access := a.access(l, s, list)
 	if r.Group != "" {
 		if err := mayJoin(ctx, access, r, closed); err != nil {
@@ -105,7 +106,7 @@ func (a *Authenticator) decide(ctx context.Context, r *shoal.AccessRequest, clos
 		}
 	}
 	d := access.Decide(r)
-	if a.cfg.FilterOnDelivery && r.Action == shoal.ActionSubscribe &&
+	if (a.cfg.FilterOnDelivery || asksForPart) && r.Action == shoal.ActionSubscribe &&
 		(d == acl.Denied || d == acl.NoMatch && !a.allowsUnmatched(r)) &&
 		r.Restrict(append(access.Readable(r), shoal.TopicRule{Allow: a.allowsUnmatched(r)})) {
 		return acl.Allowed, nil

@@ -12,7 +12,8 @@
 //	spBv1.0/G1/DBIRTH/E1/D1   $sparkplug/certificates/spBv1.0/G1/DBIRTH/E1/D1
 //
 // No client can publish below $sparkplug. A reader needs the permission to subscribe there, which a
-// rule for "#" does not give. In a cluster, give the hook to all nodes.
+// rule for "#" does not give, and gets only the certificates of births that it may subscribe to as
+// well. In a cluster, give the hook to all nodes.
 //
 // A certificate is an ordinary retained message with the QoS and the properties of its birth. So it
 // is replicated, survives restarts, and counts towards the limits of retained messages. If a limit
@@ -28,6 +29,5 @@
 //	acme/spBv1.0/G1/NBIRTH/E1   acme/_sparkplug/certificates/spBv1.0/G1/NBIRTH/E1
 //
 // These clients still subscribe to $sparkplug/certificates/…, which the hook rewrites for them. ACL
-// rules must name the topic with _sparkplug. Unlike $sparkplug, it matches "#", so a rule that
-// hides some births from a reader of "#" must hide their certificates too.
+// rules must name the topic with _sparkplug, which unlike $sparkplug matches "#".
 package sparkplug

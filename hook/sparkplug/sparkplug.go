@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/topics"
 )
 
@@ -98,13 +99,18 @@ func (h *Hook) certificateOf(topic string) string {
 		return ""
 	}
 	prefix, isBirth := h.split(topic, nodeBirths, deviceBirths)
-	switch {
-	case !isBirth || strings.HasSuffix(prefix, "/"+innerLevel+"/certificates/"):
+	if !isBirth || strings.HasSuffix(prefix, "/"+innerLevel+"/certificates/") {
 		return ""
-	case prefix == "":
-		return rootLevel + "/certificates/" + topic
 	}
-	return prefix + innerLevel + "/certificates/" + topic[len(prefix):]
+	return prefix + levelsAfter(prefix) + topic[len(prefix):]
+}
+
+// levelsAfter returns the levels that the topic of a certificate has after a prefix.
+func levelsAfter(prefix string) string {
+	if prefix == "" {
+		return rootLevel + "/certificates/"
+	}
+	return innerLevel + "/certificates/"
 }
 
 // ReservedTopics implements [shoal.TopicReserver].
@@ -187,6 +193,11 @@ func isOfLocalBridge(b *shoal.Broker, publisher string) bool {
 
 // OptionalHooks implements [shoal.OptionalHooks].
 func (h *Hook) OptionalHooks() (hooks []any) {
+	for _, prefix := range h.prefixes { // a certificate needs the permission for its birth
+		hooks = append(hooks, access.Copies{
+			Prefix: prefix, Levels: levelsAfter(prefix), Filters: []string{nodeBirths, deviceBirths},
+		})
+	}
 	if len(h.prefixes) > 1 {
 		hooks = append(hooks, prefixed{h})
 	}

@@ -71,8 +71,19 @@ func (c *Control) Ask(ctx context.Context, r *Request) error {
 	return c.cfg.Guard.Ask(func() error { return c.Authorize(ctx, r) })
 }
 
-// authorizeReading asks the Authorizer, if there is one, about a subscription.
+// authorizeReading decides about a subscription, and about the sources of its messages.
 func (c *Control) authorizeReading(ctx context.Context, r *Request) error {
+	if err := c.authorizeFilter(ctx, r); err != nil {
+		return err
+	}
+	if err := c.hideTenantPresence(ctx, r); err != nil {
+		return err
+	}
+	return c.hideCopies(ctx, r)
+}
+
+// authorizeFilter asks the Authorizer, if there is one, about a subscription.
+func (c *Control) authorizeFilter(ctx context.Context, r *Request) error {
 	isPrivate := IsPrivateGroup(r.Topic)
 	if r.Group == "" && !isPrivate {
 		return c.askAuthorizer(ctx, r)

@@ -27,6 +27,7 @@ type Config struct {
 	IsOwnGroup func(name string) bool
 	// Reserved has the first levels of topics to which no client may publish.
 	Reserved []string
+	Copies   []Copies
 	// TenantBridges has the users who may use the topics of all tenants.
 	TenantBridges []string
 

@@ -112,8 +112,11 @@ func GroupStateIn(ctx context.Context, authorizer any, g Group) GroupState {
 const DeadLettersTopic = "$dead-letter/"
 
 // IsPrivateGroup reports whether a TopicFilter is for topics on which the broker publishes the
-// messages of other clients. No wildcard matches a first level that begins with "$".
-func IsPrivateGroup(filter string) bool { return strings.HasPrefix(filter, DeadLettersTopic) }
+// messages of other clients, or the presence of a tenant's client. No wildcard matches a first
+// level that starts with "$".
+func IsPrivateGroup(filter string) bool {
+	return strings.HasPrefix(filter, DeadLettersTopic) || isTenantPresence(filter)
+}
 
 // ErrGroupClosed refuses a client that no rule allows to join a closed group.
 var ErrGroupClosed = &errs.Error{
@@ -131,7 +134,7 @@ var (
 	GroupJoining = &GroupPermission{ErrGroupClosed}
 	GroupPrivate = &GroupPermission{&errs.Error{
 		ReasonCode: packets.NotAuthorized,
-		Reason:     "these topics carry the messages of others, and need an access rule that names them",
+		Reason:     "these topics carry the data of others, and need an access rule that names them",
 	}}
 )
 

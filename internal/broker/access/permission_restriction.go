@@ -28,6 +28,7 @@ func listOf(rules []Rule) ruleList {
 // must allow a topic. The zero value allows all.
 type Restriction struct {
 	lists     []ruleList
+	hidden    []func(topic string) bool // see derived.go
 	suspended bool
 }
 
@@ -55,6 +56,11 @@ func (r *Restriction) Add(prefix, filter string, rules []Rule) {
 	r.lists = append(r.lists, listOf(list))
 }
 
+// hide makes r deny the topics for which isHidden returns true.
+func (r *Restriction) hide(isHidden func(topic string) bool) {
+	r.hidden = append(r.hidden, isHidden)
+}
+
 // Excepting returns the Restriction that allows all topics except for those of some filters.
 func Excepting(filters []string) Restriction {
 	if len(filters) == 0 {
@@ -68,7 +74,7 @@ func Excepting(filters []string) Restriction {
 }
 
 // HasRules reports whether r is not the zero value.
-func (r Restriction) HasRules() bool { return r.lists != nil }
+func (r Restriction) HasRules() bool { return r.lists != nil || r.hidden != nil }
 
 // IsSuspension reports whether r is that of a suspended subscription.
 func (r Restriction) IsSuspension() bool { return r.suspended }
@@ -77,6 +83,11 @@ func (r Restriction) IsSuspension() bool { return r.suspended }
 func (r Restriction) Allows(topic string) bool {
 	for _, list := range r.lists {
 		if !allows(list, topic) {
+			return false
+		}
+	}
+	for _, isHidden := range r.hidden {
+		if isHidden(topic) {
 			return false
 		}
 	}
@@ -104,7 +115,8 @@ func (r Restriction) allowsNone(filter string) bool {
 	})
 }
 
-// Append appends the encoding of a Restriction that is no Suspension, for another node.
+// Append appends the encoding of a Restriction that is no Suspension, for another node. It leaves out
+// the hidden topics, because that node only needs it to know whom a full queue slows down.
 func (r Restriction) Append(b []byte) []byte {
 	b = codec.AppendUint(b, uint64(len(r.lists)))
 	for _, list := range r.lists {

@@ -9,7 +9,8 @@ import (
 
 // The broker itself closes three kinds of subscriptions to all clients without a rule that names
 // them: a shared group that has the application or a bridge as a member, the notices of dead
-// letters, and, where there are rules, a group that refuses publishers when it is full.
+// letters and the presence of the tenants' clients, and, where there are rules, a group that
+// refuses publishers when it is full.
 //
 // Other nodes learn of a group of the application from a route to which nobody publishes. The
 // clients that were members before are checked again, and so are suspended (auth_suspend.go).
@@ -19,7 +20,15 @@ const ownGroupPrefix = ReservedPrefix + "own-group/"
 
 // mayBeClosed reports whether a subscription needs a check on a broker without an Authorizer.
 func (sub *Subscription) mayBeClosed() bool {
-	return sub.shared || access.IsPrivateGroup(sub.filter)
+	return sub.shared || access.MayBePrivate(sub.filter)
+}
+
+// readsPrivateHistory reports whether a reader of a stream may meet topics that need a rule. Each
+// of its messages must then be decided, even without an Authorizer. The caller holds s.mu.
+func (s *Session) readsPrivateHistory() bool {
+	return slices.ContainsFunc(s.readExtras().readers, func(sub *Subscription) bool {
+		return access.MayBePrivate(s.b.access.TopicsOf(sub.filter))
+	})
 }
 
 // isChecked reports whether permissions limit what the session gets. The caller holds

@@ -38,7 +38,7 @@ func (s *Session) grants(mount string) *access.Grants {
 }
 
 func (s *Session) newGrants(mount string, list []access.Grant) *access.Grants {
-	if !s.isChecked() {
+	if !s.isChecked() && !s.readsPrivateHistory() {
 		return nil
 	}
 	return access.NewGrants(mount, list)

@@ -226,6 +226,7 @@ func New(cfg Config) *Broker {
 		Reserved:         cfg.Hooks.Reserved, ReadOnlySys: cfg.Compatibility.ReadOnlySys,
 		KeepSessionsOfDeletedUsers: cfg.Compatibility.KeepSessionsOfDeletedUsers,
 		TenantBridges:              cfg.Compatibility.TenantBridges,
+		Copies:                     cfg.Hooks.Copies,
 	})
 	b.reviews = access.NewReviews[*Conn]()
 	b.toFlush = syncx.NewBatcher[*Conn]()

@@ -34,6 +34,8 @@ type Hooks struct {
 	Properties []PropertySource
 	// Reserved has the first levels of topics to which no client may publish.
 	Reserved []string
+	// Copies are the topics on which hooks publish copies of other messages.
+	Copies []access.Copies
 
 	// These observers run on the goroutine of a connection, which ends if one of them panics.
 	Connected    func(_ ClientInfo, sessionPresent, cleanStart bool)
