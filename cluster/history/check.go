@@ -104,7 +104,8 @@ const (
 	// Nor may the will of a refused CONNECT come [MQTT-3.1.2-7], with only the last exception.
 	WillVoid Rule = "will-void"
 	// PresenceWrong: in a history with Watched events, a client is not online on the node of its
-	// drained connection, or is online although all its connections have ended.
+	// drained connection, or is online although all its connections have ended. The watcher has no
+	// access rule, so it must not see the client of a tenant at all.
 	PresenceWrong Rule = "presence"
 	// SessionPresent: a CONNACK has Session Present 1 after a Clean Start [MQTT-3.2.2-2] or for a
 	// client without a session, or 0 although the session must exist (4, 5). A session with a

@@ -20,6 +20,12 @@ func (c *checker) checkPresence() {
 	}
 	for _, id := range slices.Sorted(maps.Keys(c.clients)) {
 		event, seen := watched[id]
+		if prefixOf(id) != "" {
+			if seen {
+				c.found(PresenceWrong, id, nil, []int{event}, "the watcher sees a tenant's client")
+			}
+			continue
+		}
 		onlineAt := ""
 		if seen {
 			onlineAt = c.h[event].Node

@@ -5,6 +5,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/state/naming"
+	core "github.com/shoalmq/shoal/internal/state/session"
 )
 
 // The broker itself closes three kinds of subscriptions to all clients without a rule that names
@@ -29,6 +30,12 @@ func (s *Session) readsPrivateHistory() bool {
 	return slices.ContainsFunc(s.readExtras().readers, func(sub *Subscription) bool {
 		return access.MayBePrivate(s.b.access.TopicsOf(sub.filter))
 	})
+}
+
+// isNeverAllowed reports whether no client may read an entry, since there are no rules. A session
+// that was restored takes such a message until its client returns. Removing it then is no loss.
+func (b *Broker) isNeverAllowed(e *core.Entry) bool {
+	return !b.access.HasAuthorizer() && access.IsPrivateGroup(e.Msg.TopicName)
 }
 
 // isChecked reports whether permissions limit what the session gets. The caller holds

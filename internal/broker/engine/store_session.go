@@ -146,6 +146,9 @@ func (s *Session) reportDrop(e *core.Entry, reason metrics.DropReason, why limit
 	if e.Source == core.FromStream {
 		return // its reader gets it from the stream again
 	}
+	if reason == metrics.DropNotAuthorized && s.b.isNeverAllowed(e) {
+		return
+	}
 	s.b.drops.DropFor(why, e.QoS > 0, s.dropOf(e, reason))
 }
 

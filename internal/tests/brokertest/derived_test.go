@@ -132,6 +132,7 @@ func TestPresenceOfTenantsIsHiddenAfterARestart(t *testing.T) {
 		got := topicsSoFar(connectAs(t, b, "outsider", "@"))
 		require.Contains(t, got, plainPresence)
 		require.NotContains(t, got, tenantPresence)
+		require.Zero(t, b.Metrics().Dropped[shoal.DropNotAuthorized], "nothing is lost")
 	})
 }
 
