@@ -2,6 +2,7 @@ package http
 
 import (
 	"cmp"
+	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -67,13 +68,18 @@ var (
 
 // New creates an Authenticator. It does no I/O.
 func New(cfg Config) (*source.Authenticator, error) {
+	return newWithDial(cfg, (&net.Dialer{Timeout: dialTimeout}).DialContext)
+}
+
+func newWithDial(cfg Config, dial func(_ context.Context, network, address string) (net.Conn, error),
+) (*source.Authenticator, error) {
 	cfg = cfg.withDefaults()
 	if err := cfg.check(); err != nil {
 		return nil, err
 	}
 	transport := &http.Transport{
 		Proxy:           http.ProxyFromEnvironment,
-		DialContext:     (&net.Dialer{Timeout: dialTimeout}).DialContext,
+		DialContext:     dial,
 		TLSClientConfig: cfg.TLS, ForceAttemptHTTP2: true, MaxIdleConns: cfg.MaxIdle,
 		MaxIdleConnsPerHost: cfg.MaxIdle,
 		IdleConnTimeout:     idleTime,

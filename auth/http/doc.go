@@ -38,13 +38,16 @@
 // Source.AllowUnmatched. The other fields are optional and only for logins. If the response has
 // rules, the service is not asked for rules later.
 //
-// Other status codes from 400 to 499 reject the request: a login is refused with Server unavailable
-// (0x88), whatever Source.WhenDown says, and a connected client keeps the permissions that it had
-// (see shoal.Authorizer). The service counts as down if it cannot be
-// reached, does not answer in time, or answers 503. After any other failure, such as 500 or a
-// closed connection, the request is sent again with "shoal-probe" as name, password and topic. The
-// service counts as down only if that fails too, so that no input of a client can make it seem to
-// be down.
+// Other status codes from 400 to 499 reject the request, and a login is then refused with Server
+// unavailable (0x88), whatever Source.WhenDown says. After 408 or 429, a connected client keeps the
+// permissions that it had (see shoal.Authorizer). The others, such as 404, may mean that the user
+// was deleted. The client then stays connected, but nothing passes from or to it until the service
+// decides: messages of QoS 1 and 2 wait, and those of QoS 0 are dropped.
+//
+// The service counts as down if it cannot be reached, does not answer in time, or answers 503. After
+// any other failure, such as 500 or a closed connection, the request is sent again with
+// "shoal-probe" as name, password and topic. The service counts as down only if that fails too, so
+// that no input of a client can make it seem to be down.
 //
 // By default, the service is asked for all rules of a client at once, and returns a list as in
 // package auth/acl (acl.ParseJSON), or 204 if there are none. With PerTopic, it is asked about each

@@ -21,6 +21,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/source"
+	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/redact"
 )
 
@@ -357,8 +358,11 @@ func (s *service) unexpected(url string, status int) error {
 	switch {
 	case status == http.StatusServiceUnavailable:
 		return fmt.Errorf("%w: %w", err, errOutage)
-	case status >= http.StatusBadRequest && status < http.StatusInternalServerError:
+	case status == http.StatusRequestTimeout, status == http.StatusTooManyRequests:
 		return fmt.Errorf("%w: %w", source.ErrRejected, err)
+	case status >= http.StatusBadRequest && status < http.StatusInternalServerError:
+		// It may come from a router during a deployment, or from the service for a deleted user.
+		return fmt.Errorf("%w: %w; %w", source.ErrRejected, err, errs.ErrAmbiguous)
 	}
 	return err
 }

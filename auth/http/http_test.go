@@ -303,8 +303,8 @@ func TestReviewReplacesRules(t *testing.T) {
 // TestWrongReviewURLKeepsClients checks that clients stay connected if ReviewURL does not exist, and
 // that 403 disconnects them.
 func TestWrongReviewURLKeepsClients(t *testing.T) {
-	for status, refused := range map[int]bool{
-		http.StatusNotFound: false, http.StatusForbidden: true,
+	for status, want := range map[int]packets.ReasonCode{
+		http.StatusNotFound: packets.ServerUnavailable, http.StatusForbidden: packets.NotAuthorized,
 	} {
 		s := serve(t, func(w http.ResponseWriter, r *http.Request, _ map[string]string) {
 			if r.URL.Path == "/review" {
@@ -317,7 +317,7 @@ func TestWrongReviewURLKeepsClients(t *testing.T) {
 		p := authtest.Login(t, a, user("ann", "x"))
 		a.InvalidateAll()
 		err := a.Review(t.Context(), p)
-		require.Equal(t, refused, err != nil, "%d: %v", status, err)
+		authtest.RequireCode(t, want, err, status)
 		require.NoError(t, a.Close())
 	}
 }

@@ -9,6 +9,8 @@ import (
 
 	"github.com/sony/gobreaker/v2"
 
+	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/access"
 )
 
@@ -21,6 +23,15 @@ type question[V any] struct {
 	// keep returns for how long the answer is cached, and its key in the cache.
 	keep func(V) (key string, ttl time.Duration)
 }
+
+// keyIn identifies the query among all, until the next invalidation.
+func (q *question[V]) keyIn(epoch uint64) string {
+	return q.kind + strconv.FormatUint(epoch, 10) + " " + q.key
+}
+
+// ambiguousTTL is how long a query is not repeated after an ambiguous answer. The circuit breaker
+// does not count such answers, so each message of the client would otherwise cause a query.
+const ambiguousTTL = access.CheckRetryInterval * 9 / 10
 
 // namesOf returns the names whose invalidation removes an answer. A source can give a user another
 // name than the one that was asked for.
@@ -38,11 +49,14 @@ func ask[V any](ctx context.Context, a *Authenticator, c *cache[V], q question[V
 ) (V, error) {
 	a.n.misses.Add(1)
 	epoch := a.epoch.Load()
+	key := q.keyIn(epoch)
+	var result V
+	err, _, isRecent := cachesOf(a).ambiguous.get(key, time.Now())
+	if isRecent {
+		return result, err
+	}
 	wait, cancel := context.WithTimeout(ctx, a.cfg.Timeout)
 	defer cancel()
-	key := q.kind + strconv.FormatUint(epoch, 10) + " " + q.key
-	var result V
-	var err error
 	select {
 	case r := <-a.flight.DoChan(key, func() (any, error) { return put(a, c, q, epoch) }):
 		if r.Shared {
@@ -59,7 +73,7 @@ func ask[V any](ctx context.Context, a *Authenticator, c *cache[V], q question[V
 	if err == nil {
 		return result, nil
 	}
-	if stale { // expired answers are stored only if WhenDown allows their use
+	if stale && !errors.Is(err, errs.ErrAmbiguous) { // expired answers are stored only if WhenDown allows their use
 		a.n.stale.Add(1)
 		return old, nil
 	}
@@ -97,6 +111,10 @@ func put[V any](a *Authenticator, c *cache[V], q question[V], epoch uint64) (v V
 	}
 	defer a.asking.Done()
 	v, err = query(a.life, a, q.ask)
+	if errors.Is(err, errs.ErrAmbiguous) {
+		c.delete(q.key) // a later outage must not bring the expired answer back
+		cachesOf(a).ambiguous.put(q.keyIn(epoch), err, time.Now(), ambiguousTTL, 0)
+	}
 	if err != nil {
 		return v, err
 	}
@@ -170,7 +188,7 @@ func query[V any](ctx context.Context, a *Authenticator,
 func (a *Authenticator) rejected(err error) {
 	total := a.n.rejected.Add(1)
 	if cachesOf(a).rejection.Due(time.Minute) {
-		a.cfg.Logger.Warn("a source of users has rejected a query, and the client is refused",
+		a.cfg.Logger.Warn("a source of users has rejected a query, so the client is refused or its messages wait",
 			"source", a.cfg.Name, "total", total, "error", fmt.Sprintf("%.500s", err))
 	}
 }
@@ -197,7 +215,22 @@ func (a *Authenticator) recentFailure() error {
 	if f := a.failure.Load(); f != nil && time.Since(f.at) < access.FailureLasts {
 		return fmt.Errorf("%s: cannot be asked: %w", a.cfg.Name, f.err)
 	}
+	if f := a.ambiguous.Load(); f != nil && time.Since(f.at) < ambiguousReported {
+		return fmt.Errorf("%s: %w", a.cfg.Name, f.err)
+	}
 	return nil
+}
+
+// ambiguousReported is how long the status names an ambiguous answer. The broker asks every second
+// while messages wait, and answers about other users say nothing about this one.
+const ambiguousReported = 3 * access.CheckRetryInterval
+
+// undecided returns the error for a connected client about which the source has not decided.
+func (a *Authenticator) undecided(p *shoal.Principal, err error) error {
+	if errors.Is(err, errs.ErrAmbiguous) && p != nil {
+		a.ambiguous.Store(&failure{fmt.Errorf("messages from and to the user %.100q wait: %w", p.Name, err), time.Now()})
+	}
+	return unavailable(err)
 }
 
 // answered records whether a query was successful, and logs when the source fails or works again.

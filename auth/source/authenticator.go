@@ -40,8 +40,10 @@ type Authenticator struct {
 	flight  singleflight.Group
 	slots   chan struct{}
 	failure atomic.Pointer[failure] // of the last query, or nil
-	epoch   atomic.Uint64           // the number of invalidations
-	n       counters
+	// ambiguous is the last ambiguous answer about a connected client, or nil.
+	ambiguous atomic.Pointer[failure]
+	epoch     atomic.Uint64 // the number of invalidations
+	n         counters
 
 	// foundByName is set after a login of a user with a Hash and the name of the query, and
 	// foundOtherwise after any other; see UserExists.
@@ -92,7 +94,7 @@ func New(s Source, cfg Config) (*Authenticator, error) {
 		caches: &caches{
 			users: newCache[answer](cfg.Entries), proofs: newCache[struct{}](cfg.Entries),
 			lists: newCache[*acl.List](cfg.Entries), decisions: newCache[acl.Decision](cfg.Entries),
-			breaker: newBreaker(cfg.Local),
+			ambiguous: newCache[error](cfg.Entries), breaker: newBreaker(cfg.Local),
 		},
 		slots: make(chan struct{}, cfg.Questions),
 	}
@@ -195,6 +197,7 @@ type caches struct {
 	proofs    *cache[struct{}] // HMACs of correct passwords
 	lists     *cache[*acl.List]
 	decisions *cache[acl.Decision]
+	ambiguous *cache[error] // the errors with errs.ErrAmbiguous, by the key of their query
 	breaker   *gobreaker.TwoStepCircuitBreaker[struct{}]
 
 	decoy     atomic.Pointer[password.Hash] // for the passwords of unknown users

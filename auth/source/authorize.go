@@ -9,6 +9,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/internal/userlimits"
+	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -29,7 +30,7 @@ func (a *Authenticator) Authorize(ctx context.Context, r *shoal.AccessRequest) e
 		a.n.allowedDown.Add(1)
 	case err != nil:
 		a.n.denied.Add(1)
-		return unavailable(err)
+		return a.undecided(r.Principal, err)
 	case d == acl.Denied:
 		a.n.denied.Add(1)
 		return &shoal.Error{ReasonCode: packets.NotAuthorized, Reason: "access is refused"}
@@ -63,6 +64,9 @@ func (a *Authenticator) decide(ctx context.Context, r *shoal.AccessRequest, clos
 	if l != nil {
 		var err error
 		s.User, err = a.current(ctx, r.Principal, l)
+		if errors.Is(err, errs.ErrAmbiguous) {
+			return acl.NoMatch, err
+		}
 		if why, ok := errors.AsType[*revoked](err); ok {
 			if !r.Will || why.user == nil {
 				return acl.Denied, nil

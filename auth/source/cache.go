@@ -71,6 +71,15 @@ func (c *cache[V]) remove(el *list.Element) {
 	c.names.remove(e.mentions)
 }
 
+// delete removes the answer with a key, if there is one.
+func (c *cache[V]) delete(key string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if el := c.entries[key]; el != nil {
+		c.remove(el)
+	}
+}
+
 // drop removes the answers that were stored with one of some names.
 func (c *cache[V]) drop(names ...string) {
 	c.mu.Lock()

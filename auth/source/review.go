@@ -12,6 +12,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/internal/userlimits"
+	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -49,6 +50,9 @@ type known struct {
 	// of is the Authenticator that counts epoch; a successor may check the clients of another.
 	of        *Authenticator
 	isRefused bool // a later query has refused the user
+	// ambiguous is the error of a later query that may mean that the user was deleted. It holds until
+	// the source decides, and at is then the time of the last query.
+	ambiguous error
 }
 
 // revoked is the error for a connected client that must be disconnected.
@@ -95,6 +99,9 @@ func (a *Authenticator) Review(ctx context.Context, p *shoal.Principal) error {
 		}
 	}
 	u, err := a.current(ctx, p, l)
+	if errors.Is(err, errs.ErrAmbiguous) {
+		return a.undecided(p, err)
+	}
 	if why, ok := errors.AsType[*revoked](err); ok {
 		err = why.refusal()
 	} else { // after another error, u is what the source has said last
@@ -111,15 +118,25 @@ func (a *Authenticator) Review(ctx context.Context, p *shoal.Principal) error {
 // disconnected. With any other error, it returns the previous data.
 func (a *Authenticator) current(ctx context.Context, p *shoal.Principal, l *login) (*User, error) {
 	k, epoch := l.known.Load(), a.epoch.Load()
-	if k.epoch == epoch && k.of == a && !k.isRefused && !a.isDue(ctx, k.at) || l.unasked {
-		return k.user, nil
+	isCurrent := k.epoch == epoch && k.of == a && !k.isRefused && !a.isDue(ctx, k.at)
+	if k.ambiguous != nil {
+		isCurrent = time.Since(k.at) < ambiguousTTL
+	}
+	if isCurrent || l.unasked {
+		return k.user, k.ambiguous
 	}
 	found, err := a.again(ctx, p.Name, l, k.user)
 	if err == nil {
 		err = a.compare(p, k.user, found.user)
 	}
-	if isRevoked(err) {
+	switch {
+	case isRevoked(err):
 		l.known.Store(&known{user: k.user, of: k.of, isRefused: true})
+	case err != nil && k.ambiguous != nil:
+		err = k.ambiguous
+		fallthrough
+	case errors.Is(err, errs.ErrAmbiguous):
+		l.known.Store(&known{user: k.user, of: k.of, at: time.Now(), ambiguous: err})
 	}
 	if err != nil {
 		return k.user, err

@@ -18,6 +18,10 @@ import (
 // ErrTryAgain is shoal.ErrTryAgain.
 var ErrTryAgain = errors.New("shoal: try again later")
 
+// ErrAmbiguous marks a temporary error of an Authorizer or a Reviewer that may also mean a denial,
+// such as the status 404. Unlike after an outage, earlier decisions do not stay in force.
+var ErrAmbiguous = errors.New("the user may have been deleted")
+
 // IsTemporary reports whether an error of the application means "not now" rather than "no". A
 // reason code decides that if there is one. shoal.ErrTryAgain lists the other cases.
 func IsTemporary(err error) bool {

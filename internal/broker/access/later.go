@@ -57,8 +57,8 @@ func (c *Control) AuthorizeWill(ctx context.Context, will Request, isDelayed boo
 	}
 	var unanswered error
 	will.Principal, unanswered = c.principalForWill(ctx, &will, isDelayed)
-	if errors.Is(unanswered, ErrUserGone) {
-		return ErrUserGone
+	if errors.Is(unanswered, ErrUserGone) || errors.Is(unanswered, errs.ErrAmbiguous) {
+		return unanswered
 	}
 	if err := c.Ask(ctx, &will); err != nil {
 		return cmp.Or(unanswered, err)
@@ -67,7 +67,7 @@ func (c *Control) AuthorizeWill(ctx context.Context, will Request, isDelayed boo
 }
 
 // principalForWill returns the Principal for which a will is authorized. The error is ErrUserGone,
-// or it is temporary, and the Principal has only a name.
+// errs.ErrAmbiguous, or another temporary one with which the Principal has only a name.
 func (c *Control) principalForWill(ctx context.Context, will *Request, isDelayed bool,
 ) (*Principal, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.timeout())
@@ -89,6 +89,8 @@ func (c *Control) principalForWill(ctx context.Context, will *Request, isDelayed
 	switch {
 	case IsRefused(ctx, err):
 		return nil, ErrUserGone
+	case errors.Is(err, errs.ErrAmbiguous):
+		return nil, err
 	case err != nil && p.Public == nil:
 		return p, errs.ErrTryAgain
 	}

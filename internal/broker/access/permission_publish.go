@@ -53,10 +53,11 @@ const (
 // PublishCache has the answers for the recent topics of a client. The zero value is empty. Its
 // times are nanoseconds of one steady clock.
 type PublishCache struct {
-	Epoch   uint32 // in which the answers hold
-	round   uint32 // the number of calls of Expire
-	answers map[PublishKey]datedAnswer
-	bytes   int
+	Epoch    uint32 // in which the answers hold
+	Discards uint32 // how often all decisions about the client had been discarded before them
+	round    uint32 // the number of calls of Expire
+	answers  map[PublishKey]datedAnswer
+	bytes    int
 
 	sweptAt, pausedUntil int64
 }

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"errors"
 	"iter"
 	"maps"
 	"slices"
@@ -245,9 +246,10 @@ func (c *Conn) checkLater() {
 // meanwhile, and then sends the waiting messages.
 func (c *Conn) checkAuthorization() {
 	s := c.s
+	var ambiguous ambiguousCheck
 	for {
 		s.lock()
-		if s.conn != c || c.isAuthorized(s.b.Nano()) {
+		if s.conn != c || c.isAuthorized(s.b.Nano()) || ambiguous.mayPause(s) {
 			c.check.checking = false
 			if s.conn == c {
 				s.mark(dueSend)
@@ -269,7 +271,8 @@ func (c *Conn) checkAuthorization() {
 		changed := isOutdated &&
 			(last.who != who || !s.b.access.Epoch().IsOnlyRefreshedSince(last.epoch))
 		result, answered := c.rightsNow(epoch, who.principal, changed)
-		if changed && !answered { // the messages wait, since neither sending nor dropping is right
+		ambiguous.note(c, result, answered)
+		if ambiguous.isSet || changed && !answered { // neither sending nor dropping would be right
 			if !syncx.Sleep(c.context(), access.CheckRetryInterval) {
 				return
 			}
@@ -332,6 +335,7 @@ func (s *Session) askRights(ctx context.Context, epoch uint32, p *access.Princip
 			r.allowed[sub] = restriction
 		case access.IsUndecided(ctx, err):
 			answered = false
+			r.isAmbiguous = r.isAmbiguous || errors.Is(err, errs.ErrAmbiguous)
 		default:
 			r.denied = append(r.denied, sub)
 			s.recordRefusal(sub.filter, errs.ReasonCodeOf(err, packets.NotAuthorized), err)

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"time"
 
@@ -17,9 +18,13 @@ import (
 const renewTimeout = 5 * time.Second
 
 // mayPublish returns the answer of the Authorizer, from the cache if possible. While the Authorizer
-// cannot decide, its last answer stays in force, unless a change has been reported since.
+// cannot decide, its last answer stays in force, unless a change has been reported since, or an
+// answer was ambiguous.
 func (c *Conn) mayPublish(batch *Batch, p *packets.Publish) *refusal {
 	cache := &c.ensureExtras().authCache
+	if discards := c.who.Load().discards; cache.Discards != discards {
+		*cache = access.PublishCache{Epoch: cache.Epoch, Discards: discards}
+	}
 	if epoch := c.b.access.Epoch().Now(); cache.Epoch != epoch {
 		c.updateAuthCache(cache, epoch)
 	}
@@ -29,6 +34,10 @@ func (c *Conn) mayPublish(batch *Batch, p *packets.Publish) *refusal {
 	if validity != access.CacheValid {
 		key.Topic = strings.Clone(key.Topic)
 		err := c.askToPublish(batch, key, validity)
+		if errors.Is(err, errs.ErrAmbiguous) {
+			c.discardDecisions()
+			validity = access.NotCached
+		}
 		now, isUndecided := int64(time.Since(c.b.began)), errs.IsTemporary(err)
 		if !isUndecided || validity == access.NotCached {
 			answer, cause = answerOf(err), err
@@ -61,7 +70,7 @@ func (c *Conn) updateAuthCache(cache *access.PublishCache, epoch uint32) {
 	case c.b.access.Epoch().IsOnlyRefreshedSince(cache.Epoch):
 		cache.Expire()
 	default:
-		*cache = access.PublishCache{}
+		*cache = access.PublishCache{Discards: cache.Discards}
 	}
 	cache.Epoch = epoch
 }

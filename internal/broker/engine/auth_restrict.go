@@ -107,6 +107,8 @@ type checkResult struct {
 	denied  []*Subscription
 	allowed map[*Subscription]access.Restriction
 	isGuess bool // see guessRights
+	// isAmbiguous says that an answer may mean that the user was deleted; see auth_ambiguous.go.
+	isAmbiguous bool
 }
 
 // applyRights is setRights for a client that is connected or connecting. The caller holds s.mu, and

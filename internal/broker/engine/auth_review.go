@@ -33,8 +33,12 @@ func (c *Conn) review(ctx context.Context) (stays bool) {
 		p := c.who.Load().principal
 		switch err := c.b.access.Review(ctx, p); {
 		case err == nil:
+			c.setAmbiguous(false)
 			return true
 		case access.IsUndecided(ctx, err):
+			if errors.Is(err, errs.ErrAmbiguous) {
+				c.setAmbiguous(true)
+			}
 			c.b.reviews.Repeat(c)
 			return true
 		case c.who.Load().principal == p: // otherwise the client has re-authenticated meanwhile

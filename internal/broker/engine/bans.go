@@ -39,13 +39,22 @@ func (c *Conn) checkSentClientID(id string) error {
 type identity struct {
 	clientID  string
 	principal *access.Principal
+	// discards counts the calls of discardDecisions.
+	discards uint32
+	// isAmbiguous is set while the Reviewer's last answer may mean that the user was deleted.
+	isAmbiguous bool
 }
 
 // outdateRights stops the messages for the client until it has been checked again. A check that is
 // running does not count.
-func (c *Conn) outdateRights() {
+func (c *Conn) outdateRights() { c.replaceIdentity(func(*identity) {}) }
+
+// replaceIdentity replaces Conn.who by a changed copy, which outdates the last check.
+func (c *Conn) replaceIdentity(change func(*identity)) {
 	for who := c.who.Load(); who != nil; who = c.who.Load() {
-		if c.who.CompareAndSwap(who, new(*who)) {
+		next := *who
+		change(&next)
+		if c.who.CompareAndSwap(who, &next) {
 			return
 		}
 	}

@@ -48,7 +48,7 @@ func (cs *connSet) remove(c *Conn) {
 
 // identify sets Conn.who from the ClientID and the principal of a connection. Its reader calls it.
 func (cs *connSet) identify(c *Conn) {
-	c.who.Store(&identity{c.clientID, c.principal})
+	c.who.Store(&identity{clientID: c.clientID, principal: c.principal})
 	bucket := bucketOf(c.principal.Name)
 	if c.principal.IsFindable {
 		bucket += connBuckets

@@ -68,6 +68,12 @@ func (s *Session) checkStall(w *stallWatch) (reserved []core.Entry) {
 	if was := s.stalled.Load(); w.Check(was, total, rate) != was {
 		s.setStalled(!was)
 	}
+	return s.reserveBacklog(&w.StallWatch)
+}
+
+// reserveBacklog reserves the next messages that other members get instead of this one. The caller
+// holds s.mu.
+func (s *Session) reserveBacklog(w *sharing.StallWatch) []core.Entry {
 	return w.Reserve(&s.queue.Session, s.groupsToRelieve(), func(e *core.Entry) bool {
 		return e.IsRedeliverable() && !s.b.isKnownOnlyLocally(e)
 	})

@@ -337,6 +337,11 @@ func (c *Conn) permit(batch *Batch, p *packets.Publish) *refusal {
 			b.access.IsForeign(p.TopicName, c.clientID, c.principal)) {
 		return &refusal{code: packets.NotAuthorized, drop: metrics.DropNotAuthorized}
 	}
+	if who := c.who.Load(); who != nil && who.isAmbiguous {
+		if r := c.reviewBeforePublish(batch); r != nil {
+			return r
+		}
+	}
 	if b.access.HasAuthorizer() {
 		return c.mayPublish(batch, p)
 	}

@@ -1,0 +1,4 @@
+package http
+
+// NewWithDial lets a test reach its service in virtual time.
+var NewWithDial = newWithDial
