@@ -196,6 +196,16 @@ func (n *clusterNode) WillDelayed(w *engine.Will) {
 	n.mu.Unlock()
 	if n.WillMoved(w) {
 		w.Cancel()
+		return
+	}
+	n.cancelInGrace(w)
+}
+
+// cancelInGrace cancels a will in its grace period if its client has claimed the ClientID again. The
+// replicated state does not know of that period, so it takes the will for due.
+func (n *clusterNode) cancelInGrace(w *engine.Will) {
+	if p := n.State().Placement(w.ClientID()); p != nil && p.Epoch > w.Epoch() {
+		w.CancelInGrace()
 	}
 }
 
@@ -216,7 +226,10 @@ func (n *clusterNode) clientReturned(id string, epoch uint64, due bool) {
 		n.whenServing(func() { n.publishWillsOf(id) })
 	case w == nil:
 	case due:
-		n.Spawn(w.Publish) // [MQTT-3.1.2-8]
+		n.Spawn(func() {
+			n.cancelInGrace(w)
+			w.ConnectionEnded(true) // [MQTT-3.1.2-8]
+		})
 	default:
 		w.Cancel() // [MQTT-3.1.3-9]
 	}

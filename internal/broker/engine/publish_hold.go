@@ -23,7 +23,7 @@ import (
 //
 // A connection holds as many messages as the Receive Maximum, as far as the memory allows. It
 // discards those after that, and is closed when the held ones have been accepted, which makes the
-// client send the rest again.
+// client send the rest again. Its will then has a grace period; see will_grace.go.
 
 // heldMessages are those of one connection. Only the reader uses them, except where noted.
 type heldMessages struct {
@@ -274,6 +274,7 @@ func (c *Conn) releaseHeld() *connEnd {
 	if !h.isWaiting {
 		c.forgetHeld()
 		if h.discards {
+			c.grantWillGrace()
 			c.kick(closeReason{
 				code: packets.QuotaExceeded, reason: reasonDiscarded, ackTimeout: leaveAcksTimeout,
 			})

@@ -38,6 +38,10 @@ type Will struct {
 	restored  bool          // it was in the store when the broker started
 	pause     time.Duration // the last pause between two attempts to publish it
 	dueAt     int64         // see DueAt
+	// hasGrace is set if the broker has asked the client to connect again; see will_grace.go.
+	// graceEnds is zero until the connection has ended.
+	hasGrace  bool
+	graceEnds time.Time
 }
 
 // Delay returns the Will Delay Interval.
@@ -85,30 +89,38 @@ func newWill(c *Conn, p *packets.Connect, m *Message) *Will {
 // set, when the session has ended. It publishes the will, after its delay if the session
 // continues [MQTT-3.1.2-8]. It may be called again, and does not prolong the delay.
 func (w *Will) ConnectionEnded(over bool) {
-	if over || w.remaining() == 0 {
+	delay := w.startGrace()
+	if !over {
+		delay = max(delay, w.remaining())
+	}
+	if delay == 0 {
 		w.Publish()
 		return
 	}
-	if w.startDelay() && w.b.cluster != nil {
+	if w.startDelay(delay, over) && w.b.cluster != nil {
 		w.b.cluster.node.WillDelayed(w)
 	}
 }
 
-// startDelay returns false if the delay has started before, or the will is cancelled.
-func (w *Will) startDelay() bool {
+// startDelay returns false if the delay has started before, or the will is cancelled. With
+// restarts, delay replaces one that has started.
+func (w *Will) startDelay(delay time.Duration, restarts bool) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	switch {
-	case w.timer != nil || w.done:
+	isFirst := w.timer == nil
+	if w.done || !isFirst && !(restarts && w.timer.Stop()) {
 		return false
-	case w.stored != 0:
-		w.storeAgain(w.b.Now().Add(w.remaining()).UnixNano())
-		w.publishAfter(w.remaining(), w.Publish)
-	default:
-		w.timer = time.AfterFunc(w.remaining(), w.Publish)
+	}
+	if w.stored != 0 {
+		w.storeAgain(w.b.Now().Add(delay).UnixNano())
+	}
+	if w.stored != 0 || w.hasGrace && w.b.cluster == nil {
+		w.publishAfter(delay, w.Publish)
+	} else {
+		w.timer = time.AfterFunc(delay, w.Publish)
 	}
 	w.b.wills.delayed.Store(w, nil)
-	return true
+	return isFirst
 }
 
 // replaced is called when another CONNECT of the client is accepted. A will that is still delayed
@@ -238,7 +250,7 @@ func (w *Will) authorize(client ClientInfo) error {
 	return w.b.access.AuthorizeWill(w.b.life, access.Request{
 		ClientID: client.ClientID, Principal: client.Principal, Action: access.ActionPublish,
 		Topic: m.TopicName, QoS: m.QoS, Retain: m.Retain, Will: true,
-	}, w.delay > 0)
+	}, w.delay > 0 || w.hadGrace())
 }
 
 // tryAgain publishes the will later, because a hook or the Authorizer cannot decide now. If the

@@ -48,7 +48,9 @@ type storedWills struct {
 	due     map[*Will]struct{} // wills with a running timer
 	closed  bool
 	pending map[string]*pendingWills // by ClientID
-	refused map[string][]*Will       // by ClientID; they are published again after a pause
+	// outlasting has the wills that may outlast their sessions, by ClientID: those that are published
+	// again after a refusal, and those with a grace period.
+	outlasting map[string][]*Will
 	// imported are the wills of a backup whose delays have not started.
 	imported []*Will
 	// unfinished has the numbers of the stored wills that sessions may have got already.
@@ -98,7 +100,7 @@ func (w *Will) unstore() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.stored == 0 {
-		if w.pause > 0 {
+		if w.pause > 0 || w.hasGrace {
 			w.b.wills.forget(w)
 		}
 		return
@@ -118,19 +120,30 @@ func (wills *storedWills) forget(w *Will) {
 	defer wills.mu.Unlock()
 	delete(wills.due, w)
 	id := w.client.ClientID
-	left := slices.DeleteFunc(wills.refused[id], func(o *Will) bool { return o == w })
+	left := slices.DeleteFunc(wills.outlasting[id], func(o *Will) bool { return o == w })
 	if len(left) == 0 {
-		delete(wills.refused, id)
+		delete(wills.outlasting, id)
 		return
 	}
-	wills.refused[id] = left
+	wills.outlasting[id] = left
 }
 
-// replaceRefused is called when a client connects whose wills may have been refused. Their sessions
-// may have ended.
-func (wills *storedWills) replaceRefused(clientID string) {
+// addOutlasting lets replaceOutlasting find a will.
+func (wills *storedWills) addOutlasting(w *Will) {
 	wills.mu.Lock()
-	list := slices.Clone(wills.refused[clientID])
+	defer wills.mu.Unlock()
+	if id := w.client.ClientID; !slices.Contains(wills.outlasting[id], w) {
+		if wills.outlasting == nil {
+			wills.outlasting = make(map[string][]*Will)
+		}
+		wills.outlasting[id] = append(wills.outlasting[id], w)
+	}
+}
+
+// replaceOutlasting is called when a client connects.
+func (wills *storedWills) replaceOutlasting(clientID string) {
+	wills.mu.Lock()
+	list := slices.Clone(wills.outlasting[clientID])
 	wills.mu.Unlock()
 	for _, w := range list {
 		w.replaced()
@@ -170,15 +183,7 @@ func (w *Will) retry() {
 	defer w.mu.Unlock()
 	w.pause = min(max(2*w.pause, minWillRetry), MaxWillRetry)
 	w.publishAfter(w.pause, w.PublishNow)
-	wills := &w.b.wills
-	wills.mu.Lock()
-	defer wills.mu.Unlock()
-	if id := w.client.ClientID; !slices.Contains(wills.refused[id], w) {
-		if wills.refused == nil {
-			wills.refused = make(map[string][]*Will)
-		}
-		wills.refused[id] = append(wills.refused[id], w)
-	}
+	w.b.wills.addOutlasting(w)
 }
 
 // accepted removes a published will from the store, as soon as the store has everything that was
