@@ -298,8 +298,8 @@ func (h *BridgeHost) Publish(ctx context.Context, m Message) error {
 // called on any goroutine and must not block. If PublishAsync itself returns an error, it does not
 // call then.
 //
-// Messages are routed in the order of the calls. The caller must limit how many are
-// outstanding.
+// Messages are routed in the order of the calls, so PublishAsync waits for space in a full queue as
+// [Broker.Publish] does. The caller must limit how many messages are outstanding.
 func (h *BridgeHost) PublishAsync(ctx context.Context, m Message, then func(error)) error {
 	return publicError(hostOf(h).Publish(ctx, m.toPublish(), then))
 }

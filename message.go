@@ -208,6 +208,11 @@ const (
 // wait for the storage or for another node, Publish blocks until there is space or ctx ends. Errors
 // have a reason code; see [ReasonCodeOf].
 //
+// While a queue, the disk, a tenant or the memory has no space for a message of QoS 1 or 2, Publish
+// waits in line with the clients, until the deadline of ctx or for 5 seconds if ctx has none. It then
+// returns Quota exceeded (0x97), and nobody has the message. A call that follows keeps the place in
+// the line. A hook, or the handler of a [WithSubscription], gets that error at once.
+//
 // If this node is not serving, Publish waits for up to 5 seconds, because the cluster may be
 // electing a leader. Then it returns [ErrNotServing], with the reason code Server unavailable
 // (0x88), and the message is not delivered to anybody. After Start it waits in the same way until
@@ -225,11 +230,11 @@ func (b *Broker) Publish(ctx context.Context, m Message) error {
 // therefore share commits, as those of a client do, which gives much higher throughput than calling
 // Publish in a loop.
 //
-// A message waits up to a second for space in a full queue. If it is then refused before it is
-// routed, so are the later messages of its topic, which you can publish again in their order. Other
-// errors do not stop later messages, and neither does a refusal that comes from the store or from
-// another node afterwards. If ctx ends, all messages without a result get its error, and
-// subscribers may have some of them.
+// A message waits for space as in Publish, or for up to a second in a hook or a handler. If it is
+// then refused before it is routed, so are the later messages of its topic, which you can publish
+// again in their order, and no further message waits. Other errors do not stop later messages, and
+// neither does a refusal that comes from the store or from another node afterwards. If ctx ends,
+// all messages without a result get its error, and subscribers may have some of them.
 func (b *Broker) PublishBatch(ctx context.Context, messages []Message) []error {
 	results := make([]error, len(messages))
 	valid := make([]engine.Message, 0, len(messages))

@@ -506,7 +506,7 @@ type Metrics struct {
 	MessagesFromNodes uint64 // from other nodes
 	MessagesHeldBack  uint64 // acknowledged late because a queue was full; see QueueWait
 	HeldBack          int    // messages whose acknowledgement is delayed now
-	WaitingPublishers int    // clients whose messages are held until they can be accepted
+	WaitingPublishers int    // clients, bridges and calls of Publish that wait for space
 	// ExchangesOpen is the number of QoS 2 messages and wills in a cluster that may still be
 	// published again. It falls to 0 when all publishers are connected and have their answers.
 	ExchangesOpen int

@@ -82,7 +82,7 @@ func (c *collector) Collect(to chan<- prometheus.Metric) {
 	emit(gauge, "shoal_held_back", "Messages whose publishers wait because a queue is full.",
 		float64(m.HeldBack))
 	emit(gauge, "shoal_publishers_waiting",
-		"Clients whose messages are held until they can be accepted.",
+		"Publishers whose messages wait until they can be accepted.",
 		float64(m.WaitingPublishers))
 	emit(gauge, "shoal_exchanges_open",
 		"QoS 2 messages and wills in a cluster that may still be published again.",

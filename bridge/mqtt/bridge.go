@@ -11,6 +11,7 @@ import (
 	"github.com/shoalmq/shoal/bridge/internal/delivery"
 	"github.com/shoalmq/shoal/internal/base/outbox"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/backpressure"
 	"github.com/shoalmq/shoal/internal/transport/client"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -94,7 +95,8 @@ type crossing struct {
 
 	inbound  delivery.Inbound
 	incoming outbox.Burst
-	inBurst  context.Context //nolint:containedctx // ctx with incoming
+	inBurst  context.Context //nolint:containedctx // ctx with incoming, for the reader
+	held     heldArrivals
 
 	// These belong to the goroutine that connects.
 	startsClean bool            // the next CONNECT discards the session on the other broker
@@ -115,7 +117,8 @@ func (b *Bridge) newCrossing(ctx context.Context, h *shoal.BridgeHost) *crossing
 		b: b, h: h, ctx: ctx, limits: make(map[string]bool), refused: syncx.NewBatcher[refusal](),
 		sessionLost: make(chan struct{}, 1), recorder: newRecorder(ctx, h.Name()),
 	}
-	c.inBurst = outbox.WithBurst(ctx, &c.incoming)
+	c.inBurst = backpressure.WithoutWaiting(outbox.WithBurst(ctx, &c.incoming))
+	c.held.added = make(chan struct{}, 1)
 	c.problems.Host = h
 	c.inbound.Host = h
 	c.uplink.looseRetained = make(map[string]*outgoing)
@@ -151,6 +154,7 @@ func (c *crossing) run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	for _, task := range []func(context.Context){
 		c.connect, c.setAside, c.retry, c.openBarriers, c.resendRetained, c.recorder.run,
+		c.releaseHeld,
 	} {
 		wg.Go(func() { task(ctx) })
 	}

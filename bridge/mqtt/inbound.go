@@ -1,6 +1,7 @@
 package mqtt
 
 import (
+	"context"
 	"time"
 
 	"github.com/shoalmq/shoal"
@@ -9,8 +10,8 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// receive forwards a message from the other broker to this one.
-func (c *crossing) receive(p *packets.Publish, accepted func(error)) {
+// receive forwards a message from the other broker to this one. conn ends with the connection.
+func (c *crossing) receive(conn context.Context, p *packets.Publish, accepted func(error)) {
 	if p.Retain {
 		c.retainedAt.Store(time.Now().UnixNano())
 	}
@@ -55,7 +56,7 @@ func (c *crossing) receive(p *packets.Publish, accepted func(error)) {
 		Tenant: way.tenant, Place: func() string { return "topic " + p.TopicName },
 	}
 	isReliable := m.QoS > 0
-	c.inbound.Publish(c.inBurst, m, from, func(err error) {
+	c.publishOrHold(conn, m, from, func(err error) {
 		if err == nil {
 			c.hasReceived.Store(true)
 		}

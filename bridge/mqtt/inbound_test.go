@@ -16,6 +16,7 @@ import (
 	"github.com/shoalmq/shoal/bridge/bridgetest"
 	"github.com/shoalmq/shoal/bridge/mqtt"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
+	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -104,4 +105,75 @@ func TestInboundToAFullQueue(t *testing.T) {
 	}
 	require.NoError(t, errors.Join(a.b.PublishBatch(t.Context(), batch)...))
 	bridgetest.Eventually(t, "all have arrived", func() bool { return next.Load() == messages })
+}
+
+// The line of devices never gets shorter, and takes longer than the Keep Alive of the bridge.
+func TestCommandsGetTheirTurnBesideWaitingDevices(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		var commands []string
+		handle := func(_ context.Context, m shoal.Message) error {
+			if m.TopicName == "t/command" {
+				commands = append(commands, string(m.Payload))
+			}
+			time.Sleep(time.Second)
+			return nil
+		}
+		r.startSite(mqtt.Config{
+			In: []mqtt.Rule{{Filter: "t/command", QoS: 1}}, Out: []mqtt.Rule{{Filter: "alarm", QoS: 1}},
+			KeepAlive: 10 * time.Second,
+		}, shoal.WithSubscription("slow", []string{"t/#"}, handle, shoal.MaxQueued(10, 1<<20)))
+		alarms := watch(t, r.hub.Load(), "alarm")
+		for i := range 60 {
+			conn, err := r.site.Dial(t.Context())
+			require.NoError(t, err)
+			device := mqtttest.New(t, conn, packets.V5)
+			device.Connect(&packets.Connect{ClientID: strconv.Itoa(i), CleanStart: true})
+			for range 20 {
+				device.PublishAsync(&packets.Publish{TopicName: "t/reading", QoS: 1})
+			}
+		}
+		post(t, r.hub.Load(), 1, "t/command", counting(0, 3)...)
+		time.Sleep(20 * time.Second)
+		require.Contains(t, r.status().Problem, "this broker does not accept")
+		post(t, r.site, 1, "alarm", "fire")
+		time.Sleep(time.Second)
+		require.Equal(t, []string{"fire"}, alarms.all())
+
+		time.Sleep(4 * time.Minute)
+		require.NotZero(t, r.site.Metrics().WaitingPublishers)
+		require.Empty(t, r.status().Problem)
+		require.EqualValues(t, 1, r.dials.Load())
+		bridgetest.Stop(t, r.site)
+		require.Equal(t, counting(0, 3), commands)
+	})
+}
+
+func TestWaitingCommandsKeepTheirOrderThroughAnOutage(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.startSite(mqtt.Config{In: []mqtt.Rule{{Filter: "t", QoS: 2}}},
+			shoal.WithLimits(shoal.Limits{QueuedMessages: 10}))
+		sub, err := r.site.Subscribe(t.Context(), []string{"t"}, shoal.SubscribeOptions{Name: "slow", QoS: 2})
+		require.NoError(t, err)
+		sub.Close()
+		post(t, r.hub.Load(), 2, "t", counting(0, 50)...)
+		time.Sleep(time.Second)
+		r.outage()
+		r.recover()
+		sub, err = r.site.Subscribe(t.Context(), []string{"t"}, shoal.SubscribeOptions{Name: "slow", QoS: 2})
+		require.NoError(t, err)
+		require.Equal(t, counting(0, 50), payloadsOf(t, sub))
+	})
+}
+
+// payloadsOf returns what a subscription gets until it has been quiet for a minute.
+func payloadsOf(t *testing.T, sub *shoal.Subscription) (list []string) {
+	for {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		m, err := sub.Next(ctx)
+		cancel()
+		if err != nil {
+			return list
+		}
+		list = append(list, string(m.Payload))
+	}
 }

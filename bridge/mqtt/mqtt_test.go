@@ -34,7 +34,7 @@ func join(t testing.TB, addr, id string, filters ...string) *there {
 	w := new(there)
 	w.c = client.New(client.Config{
 		Version: packets.V5,
-		Receive: func(p *packets.Publish, accepted func(error)) {
+		Receive: func(_ context.Context, p *packets.Publish, accepted func(error)) {
 			w.mu.Lock()
 			w.got = append(w.got, p)
 			w.mu.Unlock()

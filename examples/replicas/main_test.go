@@ -134,7 +134,7 @@ func (l *load) observe(number int64, _ time.Time) {
 	l.acknowledged = append(l.acknowledged, number)
 }
 
-func (l *load) receive(p *packets.Publish, accepted func(error)) {
+func (l *load) receive(_ context.Context, p *packets.Publish, accepted func(error)) {
 	var reading struct {
 		N int64 `json:"n"`
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/redact"
 	"github.com/shoalmq/shoal/internal/broker/access"
+	"github.com/shoalmq/shoal/internal/broker/backpressure"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -73,7 +74,7 @@ func DeadLetter(ctx context.Context, h *shoal.BridgeHost, topic string, m *shoal
 	published := false
 	_ = SendLetter(topic, Letter{Reason: why.Reason, Bridge: h.Name()}, m,
 		func(l shoal.Message) error {
-			err := h.PublishAsync(ctx, l, func(error) { m.Acknowledge() })
+			err := h.PublishAsync(backpressure.WithoutWaiting(ctx), l, func(error) { m.Acknowledge() })
 			published = err == nil
 			return err
 		})

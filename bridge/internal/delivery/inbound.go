@@ -9,6 +9,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/base/redact"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/backpressure"
 	"github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -82,8 +83,18 @@ func CheckInboundTopic(topic, tenant string) error {
 }
 
 // Publish publishes a message, or keeps it as a dead letter. It calls then with nil when one of the
-// two is done, and otherwise with an *Error. then is called on any goroutine and must not block.
+// two is done, and otherwise with an *InboundError. then is called on any goroutine and must not
+// block.
 func (p *Inbound) Publish(ctx context.Context, m shoal.Message, from Origin, then func(error)) {
+	if err := p.TryPublish(ctx, m, from, then); err != nil {
+		then(err)
+	}
+}
+
+// TryPublish is Publish, except that it returns the error, and does not call then, if the broker
+// refuses the message before any subscriber has it.
+func (p *Inbound) TryPublish(ctx context.Context, m shoal.Message, from Origin, then func(error),
+) error {
 	topic := m.TopicName // so that finish does not move m to the heap
 	finish := func(err error) {
 		if err != nil {
@@ -93,15 +104,16 @@ func (p *Inbound) Publish(ctx context.Context, m shoal.Message, from Origin, the
 	}
 	if err := CheckInboundTopic(m.TopicName, from.Tenant); err != nil {
 		p.setAside(ctx, m, refusal(keyForbidden, err, from), finish)
-		return
+		return nil
 	}
 	err := p.Host.PublishAsync(ctx, m, finish)
 	switch {
 	case IsFinal(err):
 		p.setAside(ctx, m, refusal(keyRefused, err, from), finish)
 	case err != nil:
-		finish(err)
+		return &InboundError{topic, err}
 	}
+	return nil
 }
 
 func refusal(key string, err error, from Origin) shoal.Refusal {
@@ -126,7 +138,7 @@ func (p *Inbound) setAside(ctx context.Context, m shoal.Message, why shoal.Refus
 	h.SetAsideIncoming(ctx, m, why, then)
 	// A letter that cannot be published is still kept.
 	_ = SendLetter(LetterTopic(h.Name()), letter, &m, func(l shoal.Message) error {
-		return h.PublishAsync(ctx, l, func(error) {})
+		return h.PublishAsync(backpressure.WithoutWaiting(ctx), l, func(error) {})
 	})
 }
 
@@ -149,7 +161,10 @@ func (p *Inbound) Resend(ctx context.Context, m *shoal.Message) bool {
 	if why.Key == keyForbidden {
 		p.Host.SetAside(m, why)
 		m.Acknowledge()
-	} else if err := p.Host.PublishAsync(ctx, again, finish); err != nil {
+		return true
+	}
+	// The outgoing messages behind it must not wait for a queue of this broker.
+	if err := p.Host.PublishAsync(backpressure.WithoutWaiting(ctx), again, finish); err != nil {
 		finish(err)
 	}
 	return true

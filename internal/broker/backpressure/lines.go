@@ -24,7 +24,8 @@ const (
 	maxMoves = 64
 )
 
-// Publisher is a client with a message that was refused. Its methods are called without a lock.
+// Publisher is a client, a bridge or the application, with a message that was refused. Its methods
+// are called without a lock.
 type Publisher interface {
 	// Obstacle reports why the message would be refused now, or false if it is worth an attempt.
 	Obstacle() (why limits.Cause, isBlocked bool)
@@ -62,11 +63,12 @@ type Lines struct {
 	mu      sync.Mutex
 	lines   map[limits.Cause]*line
 	tickets uint64
+	kept    map[string]uint64 // the tickets of StepOut, by name
 }
 
 // NewLines returns Lines that start their goroutines with spawn.
 func NewLines(spawn func(func(life context.Context))) *Lines {
-	return &Lines{spawn: spawn, lines: make(map[limits.Cause]*line)}
+	return &Lines{spawn: spawn, lines: make(map[limits.Cause]*line), kept: make(map[string]uint64)}
 }
 
 // Wait puts a publisher behind all that are waiting. If it was called, some of its messages have
@@ -111,6 +113,33 @@ func (ls *Lines) Leave(p *Place) {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
 	p.leave()
+}
+
+// StepOut is Leave for a publisher whose time is up, and which will probably try again. It keeps the
+// ticket under a name. A publisher would otherwise never reach the front of a line that takes longer
+// than its timeout.
+func (ls *Lines) StepOut(p *Place, name string) {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	p.leave()
+	if older, ok := ls.kept[name]; !ok || p.ticket < older {
+		ls.kept[name] = p.ticket
+	}
+}
+
+// StepIn is Wait, but takes the ticket that StepOut has kept under a name, if there is one.
+func (ls *Lines) StepIn(p *Place, name string, why limits.Cause) {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	ticket, ok := ls.kept[name]
+	if !ok {
+		ls.tickets++
+		ticket = ls.tickets
+	}
+	delete(ls.kept, name)
+	p.leave()
+	p.ticket = ticket
+	ls.join(p, why)
 }
 
 // Recheck tells the lines of full queues that one of the queues may have space.

@@ -135,9 +135,11 @@ type Broker struct {
 	clock clock.Clock
 
 	values context.Context // the parent of the contexts that the program gets; it never ends
-	life   context.Context // ends when the broker has drained
-	kill   context.CancelFunc
-	wg     syncx.PendingCount // the goroutines that Shutdown waits for
+	// hookValues is values for the hooks that run on the goroutine of a connection.
+	hookValues context.Context
+	life       context.Context // ends when the broker has drained
+	kill       context.CancelFunc
+	wg         syncx.PendingCount // the goroutines that Shutdown waits for
 
 	wasReady    atomic.Bool // Ready has returned nil
 	clientsLeft atomic.Bool // Shutdown has closed all connections
@@ -286,6 +288,7 @@ func New(cfg Config) *Broker {
 		Disconnect: b.disconnectBanned,
 	})
 	b.values = b.WithPublic(context.Background())
+	b.hookValues = backpressure.WithoutWaiting(b.values)
 	return b
 }
 

@@ -67,7 +67,7 @@ func (c *Conn) markStopped() {
 // the store, other nodes. It ends when the connection is kicked, and when the broker has drained.
 func (c *Conn) context() context.Context {
 	c.mayBlock()
-	ctx := c.ctx.Lasting(c.b.values)
+	ctx := c.ctx.Lasting(c.b.hookValues)
 	if c.b.life.Err() != nil {
 		c.ctx.End()
 	}
@@ -77,7 +77,7 @@ func (c *Conn) context() context.Context {
 // contextUntil is context with a deadline. After cancel, the connection keeps no memory for it.
 func (c *Conn) contextUntil(deadline time.Time) (_ context.Context, cancel func()) {
 	c.mayBlock()
-	ctx, cancel := c.ctx.WithDeadline(c.b.values, deadline)
+	ctx, cancel := c.ctx.WithDeadline(c.b.hookValues, deadline)
 	if c.b.life.Err() != nil {
 		c.ctx.End()
 	}
@@ -103,4 +103,4 @@ func (w *waitContext) Err() error {
 func (*waitContext) Deadline() (_ time.Time, ok bool) { return time.Time{}, false }
 
 // Value implements context.Context.
-func (w *waitContext) Value(key any) any { return w.b.values.Value(key) }
+func (w *waitContext) Value(key any) any { return w.b.hookValues.Value(key) }

@@ -370,7 +370,7 @@ const hangUpAfter = 500 * time.Millisecond
 // timeoutAt is Conn.contextUntil, except that the time in line does not count.
 func (c *Conn) timeoutAt(deadline time.Time, w syncx.Waiter) *syncx.Timeout {
 	c.mayBlock()
-	ctx := c.ctx.NewTimeout(c.b.values, deadline, w)
+	ctx := c.ctx.NewTimeout(c.b.hookValues, deadline, w)
 	if c.b.life.Err() != nil {
 		c.ctx.End()
 	}

@@ -321,7 +321,7 @@ func (a *attachment) cancelDelayedWill(ctx context.Context) error {
 	b, s := a.b, a.s
 	if b.cluster == nil {
 		b.wills.publishPending(s.clientID)
-		b.wills.replaceRefused(s.clientID)
+		b.wills.replaceOutlasting(s.clientID)
 	} else if err := b.cluster.node.Accept(ctx, s.clientID, a.epoch); err != nil {
 		return err
 	}

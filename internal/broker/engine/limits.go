@@ -122,14 +122,18 @@ func (c *Conn) checkMemoryForPacket() *connEnd {
 
 // mayPublish applies the same limits to a message that the application
 // publishes.
-func (b *Broker) mayPublish(m *Message, publisher string, beforeWait func() context.Context) error {
+func (b *Broker) mayPublish(m *Message, publisher string, beforeWait func() context.Context,
+) *localRefusal {
 	p := publishOf(m)
 	e, why := b.limits.CheckPublish(&p, publisher, beforeWait)
 	if e == nil {
 		return nil
 	}
-	b.drops.Refuse(m.dropped(publisher, why))
-	return e
+	r := &localRefusal{err: e, drop: why}
+	if why == metrics.DropMemory {
+		r.waitsFor.Limit = limits.CauseMemory
+	}
+	return r
 }
 
 // The publisher's node refuses a large message that would enter the replicated log; package limits

@@ -271,36 +271,30 @@ func (b *Broker) SetFullElsewhere(now *backpressure.Reports) {
 	b.waiting.Recheck()
 }
 
-// dropRefused reports a message that was refused because of a limit. Its publisher still has it.
-func (b *Broker) dropRefused(publisher, topic string, qos packets.QoS, why limits.Cause) {
-	b.drops.RefuseFor(why, metrics.DroppedEvent{
-		ClientID: publisher, TopicName: topic, QoS: qos,
-		Reason: metrics.DropBacklogFull,
-	})
-}
-
-// checkSystemQueues returns an error if a message of the application or of a bridge is refused. A
-// bridge or a handler is not refused for one tenant, because the messages of the others would wait.
-func (b *Broker) checkSystemQueues(batch *Batch, byHandler bool) error {
+// checkSystemQueues refuses a message of the application or of a bridge if a queue or its tenant is
+// full. A bridge or a handler is not refused for one tenant, because the messages of the others
+// would wait.
+func (b *Broker) checkSystemQueues(batch *Batch, byHandler bool) *localRefusal {
 	r := &batch.routed
-	topic := r.packet.TopicName
 	if clientID := b.fullQueueFor(batch, byHandler); clientID != "" {
-		b.dropRefused(r.publisher, topic, r.QoS(), limits.CauseOfQueue(clientID))
-		return errQueueFull
+		return &localRefusal{
+			err: errQueueFull, drop: metrics.DropBacklogFull, waitsFor: limits.CauseOfQueue(clientID),
+		}
 	}
 	if r.QoS() == 0 || byHandler || strings.HasPrefix(r.publisher, naming.BridgePrefix) {
 		return nil
 	}
-	a := b.accountOfTopic(topic)
+	a := b.accountOfTopic(r.packet.TopicName)
 	if a == nil || !a.RefusesPublishers() {
 		return nil
 	}
-	a.TurnAway()
-	b.dropRefused(r.publisher, topic, r.QoS(), limits.CauseOfAccount(a))
-	return &errs.Error{
-		ReasonCode: errTenantFull.ReasonCode,
-		Reason: fmt.Sprintf("the tenant %q is at its limit of queued bytes; publish again later",
-			a.Tenant()),
+	return &localRefusal{
+		err: &errs.Error{
+			ReasonCode: errTenantFull.ReasonCode,
+			Reason: fmt.Sprintf("the tenant %q is at its limit of queued bytes; publish again later",
+				a.Tenant()),
+		},
+		drop: metrics.DropBacklogFull, waitsFor: limits.CauseOfAccount(a), tenant: a,
 	}
 }
 

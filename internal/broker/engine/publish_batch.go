@@ -21,7 +21,7 @@ const (
 	// programWindow is how many messages may be without a result when a group starts. The window
 	// lets full queues slow the application down, as the Receive Maximum does for a client.
 	programWindow = 1024
-	// A full queue is looked at once in each roomInterval, for up to roomTimeout.
+	// A hook or a handler looks at a full queue once in each roomInterval, for up to roomTimeout.
 	roomInterval, roomTimeout = time.Millisecond, time.Second
 )
 
@@ -37,6 +37,10 @@ type batchPublish struct {
 	// refused has the topics of which a message has found no space. Their later messages get the
 	// same error, so that the caller can publish them again in their order.
 	refused map[string]error
+	// wait belongs to the first message of the next group, if that has been refused. refusal is set
+	// while that message has yet to wait.
+	wait    *localWait
+	refusal *localRefusal
 }
 
 type batchAnswer struct {
@@ -53,6 +57,7 @@ func (b *Broker) PublishBatch(ctx context.Context, messages []Message) []error {
 		answers: make(chan batchAnswer, min(n, programWindow+groupLen)),
 	}
 	err := p.run(ctx)
+	p.wait.leave()
 	for len(p.answers) > 0 {
 		p.record(<-p.answers)
 	}
@@ -75,10 +80,17 @@ func (p *batchPublish) run(ctx context.Context) error {
 			continue
 		}
 		end, size := p.groupFrom(first)
-		if err := p.publishGroup(ctx, first, end, size); err != nil {
+		var err error
+		if first, err = p.publishGroup(ctx, first, end, size); err != nil {
 			return err
 		}
-		first = end
+		if p.refusal != nil {
+			if err := p.wait.await(ctx, &p.messages[first], p.refusal); err != nil {
+				p.refuse(first, err)
+				p.wait = nil
+			}
+			p.refusal = nil
+		}
 	}
 	return p.awaitOpen(ctx, 0)
 }
@@ -144,38 +156,44 @@ func (p *batchPublish) groupFrom(first int) (end, stored int) {
 }
 
 // publishGroup waits for everything that may keep the messages of a group back, and then routes
-// them. So no subscriber waits for the flush of the Batch meanwhile.
-func (p *batchPublish) publishGroup(ctx context.Context, first, end, stored int) error {
+// them. So no subscriber waits for the flush of the Batch meanwhile. It returns the start of the next
+// group, which is before end if a message has to wait in line.
+func (p *batchPublish) publishGroup(ctx context.Context, first, end, stored int) (int, error) {
 	b := p.b
 	if err := b.awaitPublishing(ctx); err != nil {
-		return err
+		return 0, err
 	}
 	if err := b.awaitCluster(ctx); err != nil {
-		return err
+		return 0, err
 	}
 	for i := first; i < end; i++ {
 		m := &p.messages[i]
 		if err := b.checkMessage(m); err != nil {
 			p.finish(i, err)
 		} else if err := b.awaitSubscriptions(ctx, "", m); err != nil {
-			return err
+			return 0, err
 		}
 	}
 	leave, err := b.enterJournal(ctx, stored)
 	if err != nil {
-		return err
+		return 0, err
 	}
-	p.routeGroup(ctx, first, end)
+	end = p.routeGroup(ctx, first, end)
 	leave()
+	if p.refusal == nil {
+		p.wait.leave()
+		p.wait = nil
+	}
 	for i := first; i < end; i++ {
 		if p.results[i] == nil {
 			b.published(ClientInfo{}, &p.messages[i], false)
 		}
 	}
-	return nil
+	return end, nil
 }
 
-func (p *batchPublish) routeGroup(ctx context.Context, first, end int) {
+// routeGroup returns end, or the index of a message that has to wait in line.
+func (p *batchPublish) routeGroup(ctx context.Context, first, end int) int {
 	b := p.b
 	byHandler, isForClient := b.isByHandler(ctx, ""), limits.IsForClient(ctx)
 	batch := b.NewBatch()
@@ -198,48 +216,77 @@ func (p *batchPublish) routeGroup(ctx context.Context, first, end int) {
 		if isForClient {
 			b.dropRetainWithoutRoom(m)
 		}
-		if err := b.mayPublish(m, "", beforeWait); err != nil {
-			p.finish(i, err)
-			continue
+		r := b.mayPublish(m, "", beforeWait)
+		if r == nil {
+			if hasWaited {
+				batch.updateClock()
+			}
+			batch.begin(m, "")
+			r = b.checkSpace(batch, m, byHandler)
 		}
-		if hasWaited {
-			batch.updateClock()
+		if r != nil && r.waitsFor != (limits.Cause{}) && m.QoS > 0 && p.refused == nil {
+			if b.mayWaitInLine(ctx, "") {
+				p.stopAt(ctx, r, i == first)
+				return i
+			}
+			r = b.pollForSpace(ctx, batch, m, r, byHandler)
 		}
-		batch.begin(m, "")
-		if p.refused == nil {
-			b.awaitQueueRoom(ctx, batch, m, byHandler)
+		switch {
+		case r == nil:
+			p.route(batch, i)
+		case r.waitsFor == limits.Cause{}:
+			p.finish(i, b.refuseLocal(m, "", r))
+		default:
+			p.refuse(i, b.refuseLocal(m, "", r))
 		}
-		wait, err := b.submit(batch, m, "", byHandler)
-		if errs.ReasonCodeOf(err, packets.Success) == packets.QuotaExceeded {
-			p.refuse(m.TopicName, err)
-		}
-		if wait == nil {
-			p.finish(i, err)
-			continue
-		}
-		p.open++
-		wait.Then(func(code packets.ReasonCode) {
-			p.answers <- batchAnswer{i, PublishResult(code)}
-		})
 	}
+	return end
 }
 
-func (p *batchPublish) refuse(topic string, err error) {
+// route routes the message with an index, with which batch has started.
+func (p *batchPublish) route(batch *Batch, i int) {
+	wait, err := p.b.routeSubmitted(batch, &p.messages[i], "", nil)
+	if wait == nil {
+		p.finish(i, err)
+		return
+	}
+	p.open++
+	wait.Then(func(code packets.ReasonCode) { p.answers <- batchAnswer{i, PublishResult(code)} })
+}
+
+// stopAt lets a refused message wait in line. The first one of a group may have waited before, and
+// then keeps its place and its timeout.
+func (p *batchPublish) stopAt(ctx context.Context, r *localRefusal, isFirst bool) {
+	if p.wait == nil || !isFirst {
+		p.wait.leave()
+		p.wait = p.b.newLocalWait(ctx, "")
+	}
+	p.refusal = r
+}
+
+// refuse gives the message with an index its error, and the later messages of its topic too.
+func (p *batchPublish) refuse(i int, err error) {
+	p.finish(i, err)
 	if p.refused == nil {
 		p.refused = make(map[string]error)
 	}
-	p.refused[topic] = err
+	p.refused[p.messages[i].TopicName] = err
 }
 
-// awaitQueueRoom waits for a moment while a full queue refuses m, with which batch has
-// started. A batch would otherwise outrun even a consumer that keeps up with all clients.
-func (b *Broker) awaitQueueRoom(ctx context.Context, batch *Batch, m *Message, byHandler bool) {
-	for left := roomTimeout; left > 0 && b.fullQueueFor(batch, byHandler) != ""; left -= roomInterval {
+// pollForSpace is for a hook or a handler, which does not wait in line. It waits for a moment while a
+// full queue refuses m, with which batch has started, and returns the last refusal. A batch would
+// otherwise outrun even a consumer that keeps up with all clients.
+func (b *Broker) pollForSpace(ctx context.Context, batch *Batch, m *Message, r *localRefusal,
+	byHandler bool,
+) *localRefusal {
+	for left := roomTimeout; left > 0 && r != nil; left -= roomInterval {
 		batch.Flush()
-		if !syncx.Sleep(ctx, roomInterval) {
-			return
+		if r.waitsFor.Limit != limits.CauseSystemQueue || !syncx.Sleep(ctx, roomInterval) {
+			break
 		}
 		batch.updateClock()
 		batch.begin(m, "")
+		r = b.checkSpace(batch, m, byHandler)
 	}
+	return r
 }

@@ -129,7 +129,9 @@ func (c *Conn) holdFirst(batch *Batch, m *publication, why limits.Cause) {
 		h.place.Publisher = h
 		c.ensureExtras().held = h
 	}
-	refused := &refusedMessage{deliveryQoS: m.deliveryQoS, isPrepared: m.isPrepared}
+	refused := &refusedMessage{
+		publisher: c.clientID, from: c.s, deliveryQoS: m.deliveryQoS, isPrepared: m.isPrepared,
+	}
 	if a := c.extras.admission; a != nil {
 		refused.tenant = a.Account()
 	}
@@ -315,9 +317,11 @@ func (c *Conn) forgetHeld() {
 	c.extras.held = nil
 }
 
-// refusedMessage is what the line needs to know of the message for which a connection waits. It is
+// refusedMessage is what the line needs to know of the message for which a publisher waits. It is
 // never changed.
 type refusedMessage struct {
+	publisher   string
+	from        *Session // of the publisher; may be nil
 	packet      *packets.Publish
 	omitted     int // the bytes that packet lacks, if there was no memory to hold the message
 	deliveryQoS packets.Optional[packets.QoS]
@@ -335,14 +339,17 @@ func (m *refusedMessage) describe(p *packets.Publish) {
 	m.omitted = sizeOfPublish(p) - sizeOfPublish(m.packet)
 }
 
-// Obstacle implements backpressure.Publisher. It repeats the checks of Conn.publish that refuse a
-// message for the present.
+// Obstacle implements backpressure.Publisher.
 func (h *heldMessages) Obstacle() (why limits.Cause, isBlocked bool) {
-	c, b, m := h.c, h.c.b, h.refused.Load()
+	return h.refused.Load().obstacle(h.c.b)
+}
+
+// obstacle repeats the checks that refuse a message for the present.
+func (m *refusedMessage) obstacle(b *Broker) (why limits.Cause, isBlocked bool) {
 	switch {
 	case time.Now().Before(m.askAgainAt):
 		return undecided, true
-	case b.limits.LacksMemoryFor(m.packet, m.omitted, c.clientID):
+	case b.limits.LacksMemoryFor(m.packet, m.omitted, m.publisher):
 		return limits.Cause{Limit: limits.CauseMemory}, true
 	case m.tenant != nil && m.tenant.KeepsPublishersWaiting():
 		return limits.CauseOfAccount(m.tenant), true
@@ -352,7 +359,7 @@ func (h *heldMessages) Obstacle() (why limits.Cause, isBlocked bool) {
 	batch := b.NewBatch()
 	defer batch.releaseMessage()
 	batch.pub = *m.packet
-	batch.routed.begin(&batch.pub, c.clientID, c.s, batch)
+	batch.routed.begin(&batch.pub, m.publisher, m.from, batch)
 	batch.routed.deliveryQoS = m.deliveryQoS
 	batch.routed.omitted = m.omitted
 	if r := b.lackOfSpace(batch); r != nil {

@@ -185,7 +185,7 @@ func whenAccepted(wait *ack.Pending, err error, then func(packets.ReasonCode)) e
 	return nil
 }
 
-// CannotPublish reports whether submit would refuse a message because the store fails.
+// CannotPublish reports whether checkSpace would refuse a message because the store fails.
 func (b *Broker) CannotPublish(m *Message, publisher string) bool {
 	batch := b.batchFor(m, publisher)
 	defer batch.releaseMessage()
@@ -219,28 +219,27 @@ func (batch *Batch) releaseMessage() {
 	batch.Release()
 }
 
-// submit routes m, which does not come from a connection, and with which batch has started. The
-// caller starts to wait for the returned ack.Pending, which is nil if the message is accepted
-// already. If submit returns an error, no session has the message.
-func (b *Broker) submit(batch *Batch, m *Message, publisher string, byHandler bool,
-) (*ack.Pending, error) {
+// checkSpace refuses m, which does not come from a connection and with which batch has started, if
+// the store or a queue cannot take it.
+func (b *Broker) checkSpace(batch *Batch, m *Message, byHandler bool) *localRefusal {
 	if err := b.checkLogLimit(&batch.routed, m.size()); err != nil {
-		b.drops.Refuse(m.dropped(publisher, metrics.DropOverLimit))
-		return nil, err
+		return &localRefusal{err: err, drop: metrics.DropOverLimit}
 	}
 	inReserve := byHandler && b.backlog.HasReserve(m.size())
 	if !inReserve && b.exceedsBacklog(batch) || b.needsFailingStore(batch) {
 		err, why := b.storeRefusal()
-		b.drops.Refuse(m.dropped(publisher, why))
-		return nil, err
+		r := &localRefusal{err: err, drop: why}
+		if why == metrics.DropBacklogFull { // a store that fails gives no client a turn either
+			r.waitsFor.Limit = limits.CauseStore
+		}
+		return r
 	}
-	if err := b.checkSystemQueues(batch, byHandler); err != nil {
-		return nil, err
-	}
-	return b.routeSubmitted(batch, m, publisher, nil)
+	return b.checkSystemQueues(batch, byHandler)
 }
 
-// routeSubmitted is submit without the limits.
+// routeSubmitted routes m, with which batch has started. The caller starts to wait for the returned
+// ack.Pending, which is nil if the message is accepted already. After an error, no session has the
+// message.
 func (b *Broker) routeSubmitted(batch *Batch, m *Message, publisher string, origin *core.Origin) (
 	*ack.Pending, error,
 ) {
@@ -270,19 +269,38 @@ func (b *Broker) routeSubmitted(batch *Batch, m *Message, publisher string, orig
 	return wait, nil
 }
 
-// publishAs submits a message of the application or of a bridge, after it has waited until the node
-// may publish.
+// publishAs submits a message of the application or of a bridge. If there is no space for the
+// message, it waits in line.
 func (b *Broker) publishAs(ctx context.Context, publisher string, m *Message,
 ) (*ack.Pending, error) {
-	if err := b.checkPublishable(ctx, publisher, m); err != nil {
-		return nil, err
+	var w *localWait
+	for {
+		wait, r, err := b.tryToPublish(ctx, publisher, m)
+		if r == nil {
+			w.leave()
+			return wait, err
+		}
+		if w == nil {
+			w = b.newLocalWait(ctx, publisher)
+		}
+		if err := w.await(ctx, m, r); err != nil {
+			return nil, err
+		}
 	}
-	if err := b.mayPublish(m, publisher, func() context.Context { return ctx }); err != nil {
-		return nil, err
+}
+
+// tryToPublish waits until the node may publish, and then routes a message or refuses it.
+func (b *Broker) tryToPublish(ctx context.Context, publisher string, m *Message,
+) (*ack.Pending, *localRefusal, error) {
+	if err := b.checkPublishable(ctx, publisher, m); err != nil {
+		return nil, nil, err
+	}
+	if r := b.mayPublish(m, publisher, func() context.Context { return ctx }); r != nil {
+		return nil, r, nil
 	}
 	leave, err := b.enterJournal(ctx, m.storedSize())
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	defer leave()
 	if m.Retain && publisher != "" {
@@ -292,11 +310,14 @@ func (b *Broker) publishAs(ctx context.Context, publisher string, m *Message,
 	}
 	batch := b.batchFor(m, publisher)
 	defer batch.releaseMessage()
-	wait, err := b.submit(batch, m, publisher, b.isByHandler(ctx, publisher))
+	if r := b.checkSpace(batch, m, b.isByHandler(ctx, publisher)); r != nil {
+		return nil, r, nil
+	}
+	wait, err := b.routeSubmitted(batch, m, publisher, nil)
 	if publisher != "" && len(batch.dirty) > 0 {
 		batch.leaveWritesTo(outbox.BurstOf(ctx))
 	}
-	return wait, err
+	return wait, nil, err
 }
 
 // leaveWritesTo lets a Burst flush the connections, unless it is nil. They stay marked as dirty, so

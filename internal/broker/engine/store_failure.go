@@ -63,8 +63,11 @@ func (b *Broker) cannotStore(batch *Batch) bool {
 		b.exceedsBacklog(batch) && !(r.from.hasBacklog() && b.backlog.HasReserve(r.size()))
 }
 
-// hasBacklog reports whether a part of the queue is only in the store.
+// hasBacklog reports whether a part of the queue is only in the store. s may be nil.
 func (s *Session) hasBacklog() bool {
+	if s == nil {
+		return false
+	}
 	s.lock()
 	defer s.unlock()
 	return s.queue.Paged() != nil

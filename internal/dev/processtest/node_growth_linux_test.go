@@ -145,7 +145,7 @@ func startGrowthClients(t *testing.T, ports []int) (publish func(messages int)) 
 	t.Cleanup(func() { cancel(); running.Wait() })
 	var missing, refused atomic.Int64
 	connect := func(ctx context.Context, id string, node int, subs ...packets.Subscription) *client.Client {
-		c := client.New(client.Config{Version: packets.V5, Receive: func(_ *packets.Publish, accepted func(error)) {
+		c := client.New(client.Config{Version: packets.V5, Receive: func(_ context.Context, _ *packets.Publish, accepted func(error)) {
 			missing.Add(-1)
 			accepted(nil)
 		}})

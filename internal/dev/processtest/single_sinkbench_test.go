@@ -52,7 +52,7 @@ limits: {queued-messages: 10000000, queued-bytes: 1GiB}
 // It returns a function that says whether all messages have come.
 func (m *measured) subscribe(b *testing.B, filter string, handle func(*packets.Publish)) func() bool {
 	var got atomic.Int64
-	c := client.New(client.Config{Version: packets.V5, Receive: func(p *packets.Publish, accepted func(error)) {
+	c := client.New(client.Config{Version: packets.V5, Receive: func(_ context.Context, p *packets.Publish, accepted func(error)) {
 		handle(p)
 		got.Add(1)
 		accepted(nil)

@@ -107,7 +107,7 @@ func TestPublishBatchWaitsForAHandler(t *testing.T) {
 	})
 	// The caller can publish the refused messages again, and their order stays.
 	synctest.Test(t, func(t *testing.T) {
-		results := publish(t, func(n int) time.Duration { return time.Duration(max(0, 2-n)) * 1001 * time.Millisecond })
+		results := publish(t, func(n int) time.Duration { return time.Duration(max(0, 2-n)) * 5001 * time.Millisecond })
 		first := slices.IndexFunc(results, func(err error) bool { return err != nil })
 		require.Positive(t, first)
 		for _, err := range results[first:2000] {

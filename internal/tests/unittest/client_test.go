@@ -104,7 +104,7 @@ func TestAnswersInOrder(t *testing.T) {
 		var accept []func(error)
 		c := client.New(client.Config{
 			Version: packets.V5,
-			Receive: func(_ *packets.Publish, accepted func(error)) {
+			Receive: func(_ context.Context, _ *packets.Publish, accepted func(error)) {
 				accept = append(accept, accepted)
 			},
 		})
@@ -135,7 +135,7 @@ func TestRefusalEndsTheConnectionAfterEarlierAnswers(t *testing.T) {
 		var accept []func(error)
 		c := client.New(client.Config{
 			Version: packets.V5,
-			Receive: func(p *packets.Publish, accepted func(error)) {
+			Receive: func(_ context.Context, p *packets.Publish, accepted func(error)) {
 				accept = append(accept, accepted)
 				if p.PacketID == 2 {
 					accepted(errors.New("no room"))
@@ -175,7 +175,7 @@ func TestAcknowledgesWhileReceiveWaits(t *testing.T) {
 		proceed := make(chan struct{})
 		c := client.New(client.Config{
 			Version: packets.V5,
-			Receive: func(p *packets.Publish, accepted func(error)) {
+			Receive: func(_ context.Context, p *packets.Publish, accepted func(error)) {
 				if p.PacketID == 2 {
 					<-proceed
 				}

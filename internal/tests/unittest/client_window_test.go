@@ -1,6 +1,7 @@
 package unittest
 
 import (
+	"context"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -114,7 +115,7 @@ func TestBrokerExceedsTheReceiveMaximum(t *testing.T) {
 		waiting := make(chan func(error), 10)
 		c := client.New(client.Config{
 			Version: packets.V5, ReceiveMaximum: 2,
-			Receive: func(_ *packets.Publish, accepted func(error)) { waiting <- accepted },
+			Receive: func(_ context.Context, _ *packets.Publish, accepted func(error)) { waiting <- accepted },
 		})
 		broker, _ := served(t, c, 0)
 		for id := range uint16(4) {

@@ -23,8 +23,8 @@ type Config struct {
 	// message is its own. accepted must be called once, on any goroutine, with nil if the
 	// message is where it belongs; with an error the connection ends, without an
 	// acknowledgement, so that the broker sends the message again. Acknowledgements leave in
-	// the order of the messages [MQTT-4.6.0-2].
-	Receive func(p *packets.Publish, accepted func(error))
+	// the order of the messages [MQTT-4.6.0-2]. ctx ends with the connection.
+	Receive func(ctx context.Context, p *packets.Publish, accepted func(error))
 	// Idle is called on that goroutine when Receive has had all messages that have arrived. It may
 	// be nil.
 	Idle func()

@@ -60,14 +60,14 @@ func (l *link) released(id uint16) {
 }
 
 // received passes a message from the broker to Config.Receive.
-func (l *link) received(p *packets.Publish) {
+func (l *link) received(ctx context.Context, p *packets.Publish) {
 	c := l.c
 	if p.Retain {
 		list := &p.Properties.UserProperties
 		*list = session.LimitToUnseen(*list, l.firstUnacknowledged)
 	}
 	if p.QoS == 0 {
-		c.cfg.Receive(p, func(error) {})
+		c.cfg.Receive(ctx, p, func(error) {})
 		return
 	}
 	a := &ack{id: p.PacketID, qos: p.QoS}
@@ -88,7 +88,7 @@ func (l *link) received(p *packets.Publish) {
 	l.acks = append(l.acks, a)
 	c.receiving++
 	c.mu.Unlock()
-	c.cfg.Receive(p, func(err error) {
+	c.cfg.Receive(ctx, p, func(err error) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		c.received()

@@ -157,7 +157,7 @@ func (l *link) read(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if err := l.handle(h, body); err != nil {
+		if err := l.handle(ctx, h, body); err != nil {
 			return err
 		}
 		if h.Type != packets.TypePublish || !l.isFull() {
@@ -171,7 +171,7 @@ func (l *link) read(ctx context.Context) error {
 
 var errEnded = errors.New("the connection was ended")
 
-func (l *link) handle(h packets.FixedHeader, body []byte) error {
+func (l *link) handle(ctx context.Context, h packets.FixedHeader, body []byte) error {
 	v := l.c.cfg.Version
 	switch h.Type {
 	case packets.TypePublish:
@@ -180,7 +180,7 @@ func (l *link) handle(h packets.FixedHeader, body []byte) error {
 			return err
 		}
 		l.settle() // Config.Receive may wait for space that the answered messages take
-		l.received(p.Clone())
+		l.received(ctx, p.Clone())
 		return nil
 	case packets.TypePubAck:
 		var p packets.PubAck
