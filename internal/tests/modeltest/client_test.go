@@ -27,6 +27,7 @@ type conn struct {
 
 	accepted, givenUp, ended  bool
 	mayBeRefused, hasPingResp bool
+	hasExcess                 bool             // the broker has discarded one of its messages
 	isCutOff                  bool             // its node is isolated
 	unanswered                []packets.Packet // PUBLISH and PUBREL
 }
@@ -99,6 +100,10 @@ func (r *run) handle(e event) {
 	c := e.conn
 	d, _ := e.packet.(*packets.Disconnect)
 	isKicked := e.err != nil && !c.isV5() || d != nil && d.ReasonCode == packets.QuotaExceeded
+	if c.hasExcess && isKicked && !c.givenUp {
+		r.giveUp(c)
+		r.graceEnds = r.model.ClosedForResending(c.client)
+	}
 	if r.options.TellsLoss && isKicked && c.accepted && !c.givenUp {
 		r.check(r.model.CheckKick(c.client))
 	}
@@ -257,7 +262,7 @@ func (r *run) connect(s step) {
 			m := r.newMessage(publisher, step{QoS: 1 + i%2})
 			m.TopicName = "t/0"
 			m.PacketID = r.freeID(publisher)
-			if !r.offer(publisher, m, false) {
+			if !r.offer(publisher, m, step{}) {
 				break
 			}
 			if m.QoS == 2 {
@@ -350,7 +355,7 @@ func (r *run) publish(c *conn, s step) {
 		if isLast && p.QoS == 2 && s.Fault != "" {
 			c = r.interrupt(c, p, s)
 		}
-		accepted := r.offer(c, p, s.Waits)
+		accepted := r.offer(c, p, s)
 		switch {
 		case c.givenUp: // its message was held
 			return

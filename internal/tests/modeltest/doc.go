@@ -26,9 +26,13 @@
 //     filtering on delivery. The client x:a is a in the tenant x.
 //   - queue=5, in the first line: the queues are small, and each missing message needs a counted
 //     drop. With protect, some clients and groups hold their publishers' messages instead, and with
-//     codes they refuse them. A publish step with waits stays connected meanwhile. With tell, a session that has dropped a message must not be present.
-//     Such a script is judged only until a connected client has a loss. With oldest, a full queue
-//     drops its oldest messages.
+//     codes they refuse them. A publish or program step with waits stays meanwhile. With excess,
+//     the client also sends more than the broker holds, so that it is disconnected and its will has
+//     a grace period. With tell, a session that has dropped a message must not be present. Such a
+//     script is judged only until a connected client has a loss. With oldest, a full queue drops its
+//     oldest messages.
+//   - ambiguous: the Authorizer answers about a client as an HTTP service does with 404, while
+//     messages are published for it.
 //   - deny, allow, password, ban, unban and remove: an operator changes the permissions of a
 //     client, or removes its subscription. After deny partly, the client may still read one topic.
 //   - inspect: an operator looks at an offline client in all ways, which must drop nothing. With

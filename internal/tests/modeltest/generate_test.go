@@ -120,6 +120,9 @@ func (g *generator) addChangeOfRights(client string) {
 	if g.now("groups", 2) {
 		deny.Topic = oneOf(g, "jobs/#", "jobs/0")
 	}
+	if len(g.script)%2 == 0 {
+		g.add(step{Do: "ambiguous", Client: client, Node: deny.Node})
+	}
 	g.addSome(client)
 	g.add(deny)
 	g.addSome(client)

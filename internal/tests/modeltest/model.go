@@ -37,6 +37,7 @@ type Model struct {
 	rights   map[string]Rights
 	banned   map[string]bool // see BeginBan
 	shared   []*groupMessage
+	graced   *session          // has only the will of ClosedForResending; may be nil
 	active   map[string]member // by the filter of a sticky group
 
 	now time.Time
@@ -106,6 +107,10 @@ func (m *Model) allSessions() (list []*session) {
 // Advance sets the time, and publishes the wills that may be due by then.
 func (m *Model) Advance(now time.Time) {
 	m.now, m.eventAt = later(m.now, now), now
+	if s := m.graced; s != nil && !m.now.Before(s.left.after(willGrace).earliest) {
+		m.graced = nil
+		m.publishWill(s, s.left.after(willGrace))
+	}
 	for _, s := range m.allSessions() {
 		if s.conn != nil {
 			continue

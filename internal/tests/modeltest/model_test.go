@@ -169,6 +169,34 @@ func report(t *testing.T, s script, o outcome) {
 	}
 }
 
+// Without these, no script might ever reach such a state.
+func TestScriptsReachEachWayToWait(t *testing.T) {
+	const full = `single latency=1 queue=2 protect
+subscribe client=b topic=t/will/# qos=1
+connect client=a node=2 expiry=3600 manual
+subscribe client=a topic=t/+ qos=1
+connect client=p topic=t/will qos=1
+publish client=p topic=t/* qos=1 more=1
+`
+	for text, want := range map[string]string{
+		full + "program topic=t/0 waits":                            "the message of the program is released",
+		full + "publish client=p topic=t/0 qos=1 waits excess":      "b < PUBLISH",
+		full + "publish client=p topic=t/0 qos=1 waits excess back": "p < DISCONNECT",
+		`single users
+subscribe client=a topic=t/#,$share/x/jobs/# qos=1
+subscribe client=b topic=$share/x/jobs/# qos=1
+ambiguous client=a`: "a < PUBLISH",
+	} {
+		s, err := parseScript(text)
+		require.NoError(t, err)
+		for _, s[0].Do = range longtest.Some(t, 2, setUps) {
+			o := play(t, s)
+			report(t, s, o)
+			require.Contains(t, strings.Join(o.trace, "\n"), want)
+		}
+	}
+}
+
 // Without this, no script might ever reach a release.
 func TestScriptFollowsAHeldMessageToItsRelease(t *testing.T) {
 	s, err := parseScript(`single latency=1 queue=2 protect

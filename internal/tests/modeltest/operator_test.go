@@ -5,12 +5,16 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
+	"testing"
 	"time"
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/builtin"
+	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/backpressure"
 	"github.com/shoalmq/shoal/internal/tests/modeltest"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -40,13 +44,20 @@ func (r *run) userOf(client string, rights modeltest.Rights) builtin.User {
 
 func (r *run) createUsers(s script) {
 	for _, step := range s {
-		if step.Client == "" || r.passwords[step.Client] != "" {
-			continue
+		r.createUser(step.Client)
+		if step.Do == "ambiguous" {
+			r.createUser(publisherFor(step.Client))
 		}
-		_, password, err := r.system.users(0).Create(r.t.Context(), r.userOf(step.Client, modeltest.Rights{}), "")
-		r.check(err)
-		r.passwords[step.Client] = password
 	}
+}
+
+func (r *run) createUser(client string) {
+	if client == "" || r.passwords[client] != "" {
+		return
+	}
+	_, password, err := r.system.users(0).Create(r.t.Context(), r.userOf(client, modeltest.Rights{}), "")
+	r.check(err)
+	r.passwords[client] = password
 }
 
 // brokerID returns the ClientID by which the broker knows a client.
@@ -178,12 +189,24 @@ func (r *run) program(s step) {
 		TopicName: strings.ReplaceAll(s.Topic, "*", "0"), QoS: packets.QoS(max(s.QoS, 1)), Retain: s.Retain,
 		Payload: fmt.Appendf(nil, "m%d", r.messages),
 	}
-	ctx, cancel := context.WithTimeout(r.t.Context(), patience)
-	defer cancel()
-	err := r.system.broker(node).Publish(ctx, shoal.Message{
+	m := shoal.Message{
 		TopicName: shoal.TenantPrefix(tenant) + p.TopicName, Payload: p.Payload, QoS: p.QoS, Retain: p.Retain,
-	})
+	}
+	published := func() { r.model.Published(tenant, p, time.Now()) }
+	var isKnown bool
+	var err error
+	if s.Waits {
+		isKnown, err = r.publishInLine(node, m, published)
+	} else {
+		ctx, cancel := context.WithTimeout(backpressure.WithoutWaiting(r.t.Context()), patience)
+		defer cancel()
+		err = r.system.broker(node).Publish(ctx, m)
+	}
 	r.log(time.Now(), "the program > %s: %v", modeltest.Describe(p), err)
+	if isKnown {
+		r.check(err)
+		return
+	}
 	if mayFail && errors.Is(err, shoal.ErrNotServing) {
 		return
 	}
@@ -197,7 +220,49 @@ func (r *run) program(s step) {
 		}
 	}
 	r.check(err)
-	r.model.Published(tenant, p, time.Now())
+	published()
+}
+
+// ambiguousClients has the ClientID about which the answers are ambiguous, for each *testing.T.
+var ambiguousClients sync.Map
+
+// ambiguousUsers answers about one client as an HTTP service does with 404.
+type ambiguousUsers struct {
+	*builtin.Users
+	t *testing.T
+}
+
+func (u ambiguousUsers) Authorize(ctx context.Context, r *shoal.AccessRequest) error {
+	if id, _ := ambiguousClients.Load(u.t); id == r.ClientID {
+		return errors.Join(shoal.ErrTryAgain, errs.ErrAmbiguous)
+	}
+	return u.Users.Authorize(ctx, r)
+}
+
+// answerAmbiguously makes the answers about a connected client ambiguous, while messages are
+// published for it.
+func (r *run) answerAmbiguously(s step) {
+	r.waitUntil(r.model.WillsDoneAt)
+	publisher := r.connOf(step{Client: publisherFor(s.Client), Node: s.Node})
+	c := r.conns[s.Client]
+	if !r.options.Users || r.options.QueuedMessages > 0 || c == nil || publisher == nil {
+		return
+	}
+	r.settle()
+	ambiguousClients.Store(r.t, r.brokerID(s.Client))
+	defer ambiguousClients.Delete(r.t)
+	r.system.broker(c.node).InvalidateAuthorization()
+	r.read()
+	r.model.SetAmbiguous(s.Client, true)
+	for i, topic := range []string{"t/0", "jobs/0", "jobs/1", "t/0", "jobs/2"} {
+		m := r.newMessage(publisher, step{QoS: i % 2})
+		m.TopicName, m.PacketID = topic, r.freeID(publisher)*uint16(m.QoS)
+		r.ask(publisher, m)
+		r.sleep(500 * time.Millisecond)
+	}
+	r.model.SetAmbiguous(s.Client, false)
+	ambiguousClients.Delete(r.t)
+	r.sleep(2 * time.Second)
 }
 
 // dropCounter is a hook that passes the drops at full queues to a run.

@@ -1,6 +1,7 @@
 package modeltest_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -29,8 +30,8 @@ func protectedIn(setUp step) []string {
 const reportTime = 250 * time.Millisecond
 
 // offer is ask for a new PUBLISH, and reports whether it was accepted. The model learns of the
-// message only after its answer, so it never has to take one back. waits is step.Waits.
-func (r *run) offer(c *conn, p *packets.Publish, waits bool) (accepted bool) {
+// message only after its answer, so it never has to take one back. s says how the client waits.
+func (r *run) offer(c *conn, p *packets.Publish, s step) (accepted bool) {
 	if !r.options.MayRefuse() || p.QoS == 0 {
 		r.ask(c, p)
 		return true
@@ -52,61 +53,103 @@ func (r *run) offer(c *conn, p *packets.Publish, waits bool) (accepted bool) {
 		return false
 	case takesCodes && (p.QoS < 2 || !r.options.Cluster):
 		r.check(errors.New("missing reason code: no other node can have delivered the message"))
-	case !waits || p.Properties.MessageExpiryInterval.Set || !r.waitForSpace(c, p):
+	case !s.Waits || p.Properties.MessageExpiryInterval.Set || !r.holdOn(c, p, s):
 		r.giveUp(c)
 		r.model.Closed(c.client)
 		_ = c.Close() // it is in memory
 		return false
+	case c.hasExcess:
+		r.awaitEnd(c)
+		r.returnOrLeave(c, s)
+		return true
 	}
 	r.await("answer", c, func() bool { return !r.model.AwaitsAnswer(c.client) })
 	return true
 }
 
-// heldMessage is a PUBLISH that the broker has, and the model has not.
+// heldMessage is a message that waits in the broker, and that the model has not.
 type heldMessage struct {
-	conn   *conn
-	packet *packets.Publish
+	publisher string
+	node      int
+	released  func() // gives it to the model
 }
 
-func (r *run) isWaiting(c *conn) bool { return r.system.broker(c.node).Metrics().WaitingPublishers > 0 }
+func (r *run) isWaiting(node int) bool { return r.system.broker(node).Metrics().WaitingPublishers > 0 }
 
 // noteRelease gives the model the held message as soon as the broker has released it, and so before
 // any packet that this causes.
 func (r *run) noteRelease() {
-	if h := r.held; h != nil && !r.isWaiting(h.conn) {
+	if h := r.held; h != nil && !r.isWaiting(h.node) {
 		r.held = nil
 		r.model.Advance(time.Now())
-		r.log(time.Now(), "the message of %s is released", h.conn.client)
-		r.model.Sent(h.conn.client, h.packet)
+		r.log(time.Now(), "the message of %s is released", h.publisher)
+		h.released()
 	}
 }
 
-// waitForSpace keeps the connection of a held message, and sends the message again on it. The other
-// clients then acknowledge what they have. It reports whether the broker has released the message,
-// which it must unless a queue is still full.
-func (r *run) waitForSpace(c *conn, p *packets.Publish) (isReleased bool) {
-	r.held = &heldMessage{c, p}
+// holdOn keeps the connection of a held message, and sends the message again on it. It reports
+// whether the broker has released the message, which it must unless a queue is still full.
+func (r *run) holdOn(c *conn, p *packets.Publish, s step) (isReleased bool) {
+	r.held = &heldMessage{c.client, c.node, func() { r.model.Sent(c.client, p) }}
 	again := *p
 	again.Dup = true
 	r.write(c, &again)
+	if s.Excess && p.QoS == 1 && !r.model.HasDelayedWillWithin(time.Minute) {
+		r.write(c, &packets.Publish{TopicName: "excess", QoS: 1, PacketID: requestID})
+		c.hasExcess = true
+	}
 	r.send(c, &packets.PingReq{})
-	r.await("PINGRESP", c, func() bool { return c.hasPingResp })
+	r.await("PINGRESP", c, func() bool { return c.hasPingResp || c.givenUp })
 	c.hasPingResp = false
+	if r.waitForSpace() {
+		return true
+	}
+	tenant, _ := r.options.TenantOf(c.client)
+	r.check(r.model.CheckAnswer(c.client, tenant, p, true))
+	return false
+}
+
+// waitForSpace lets the clients acknowledge what they have, and reports whether the broker has then
+// released the held message.
+func (r *run) waitForSpace() (isReleased bool) {
 	r.settle()
 	for _, client := range slices.Sorted(maps.Keys(r.conns)) {
-		for other := r.conns[client]; r.held != nil && len(other.unanswered) > 0; r.settle() {
-			r.acknowledge(other, false)
+		c := r.conns[client]
+		for ; r.held != nil && c != nil && len(c.unanswered) > 0; r.settle() {
+			r.acknowledge(c, false)
 		}
 	}
 	r.sleep(reportTime)
 	r.settle()
-	if r.held == nil {
-		return true
-	}
+	isReleased = r.held == nil
 	r.held = nil
-	tenant, _ := r.options.TenantOf(c.client)
-	r.check(r.model.CheckAnswer(c.client, tenant, p, true))
-	return false
+	return isReleased
+}
+
+// returnOrLeave follows the end of a connection whose excess the broker has discarded.
+func (r *run) returnOrLeave(c *conn, s step) {
+	if s.Back {
+		r.connect(step{Client: c.client, Node: s.Node, Clean: c.connect.CleanStart, Expiry: longExpiry})
+	}
+	r.waitUntil(func() time.Time { return r.graceEnds })
+}
+
+// publishInLine publishes a message of the application, which may wait like one of a client. It
+// reports whether the model has the message already.
+func (r *run) publishInLine(node int, m shoal.Message, published func()) (isKnown bool, _ error) {
+	ctx, cancel := context.WithTimeout(r.t.Context(), time.Hour)
+	defer cancel()
+	result := make(chan error, 1)
+	go func() { result <- r.system.broker(node).Publish(ctx, m) }()
+	synctest.Wait()
+	if !r.isWaiting(node) {
+		return false, <-result
+	}
+	r.held = &heldMessage{"the program", node, published}
+	if isKnown = r.waitForSpace(); !isKnown {
+		cancel()
+	}
+	return isKnown, <-result
 }
 
 // takeRefusal waits until a PUBLISH is answered or held. It takes an answer with a refusal out of
@@ -119,7 +162,7 @@ func (r *run) takeRefusal(c *conn) (answer packets.Packet, refused bool) {
 		if answer, isRefusal := r.inbox.takeAnswer(c); answer != nil {
 			return answer, isRefusal
 		}
-		if r.isWaiting(c) {
+		if r.isWaiting(c.node) {
 			return nil, true
 		}
 		select {
@@ -237,6 +280,24 @@ func (g *generator) drawQueues() {
 	}
 	for i, s := range g.script {
 		g.script[i].Waits = s.Do == "publish" && g.script[0].Protect && g.IntN(2) == 0
+	}
+	g.addWaysToWait()
+}
+
+// addWaysToWait lets the program wait too, and some clients send more than the broker holds. It draws
+// no number, so that the fixed seeds keep their other steps.
+func (g *generator) addWaysToWait() {
+	lastWithWill := ""
+	for i := range g.script {
+		switch s := &g.script[i]; {
+		case s.Do == "connect" && s.Topic != "":
+			lastWithWill = s.Client
+		case s.Do == "program":
+			s.Waits = g.script[0].Protect && !s.Away
+		case s.Waits && i%3 == 0 && s.Fault == "":
+			s.Excess, s.Back, s.QoS = true, i%2 == 0, 1
+			s.Client = cmp.Or(lastWithWill, s.Client)
+		}
 	}
 }
 

@@ -18,6 +18,8 @@ type Rights struct {
 	Partly bool
 	NoWill bool // it may not publish to the topic of its will
 	Banned bool
+	// Ambiguous is set while the Authorizer's answers may mean that the user was deleted.
+	Ambiguous bool
 }
 
 // SparedTopic is used only for messages to one client.
@@ -61,6 +63,23 @@ func (m *Model) BeginChange(client string, next Rights) {
 	m.rights[client] = was
 }
 
+// SetAmbiguous records whether the answers about a connected client are ambiguous. It gets nothing
+// meanwhile, and loses only messages of QoS 0.
+func (m *Model) SetAmbiguous(client string, isAmbiguous bool) {
+	r := m.rights[client]
+	r.Ambiguous = isAmbiguous
+	m.rights[client] = r
+	s := m.sessions[client]
+	for _, d := range s.deliveries {
+		d.optional = d.optional || d.qos == 0
+	}
+	for _, g := range m.shared {
+		for _, sub := range g.offers[s] {
+			g.optional = g.optional || min(sub.QoS, g.msg.QoS) == 0
+		}
+	}
+}
+
 // BeginBan records that an operator is banning a client, or lifting its ban. A delayed will that
 // becomes due during a ban is dropped, even if the ban itself ends the session.
 func (m *Model) BeginBan(client string, isBanned bool) {
@@ -80,6 +99,8 @@ func (m *Model) CheckRight(client string, p *packets.Publish) error {
 	switch {
 	case m.rights[client].Banned:
 		return errors.New("message for a banned client: " + client)
+	case m.rights[client].Ambiguous:
+		return errors.New("message after an ambiguous answer: " + client)
 	case !m.mayRead(client, p.TopicName):
 		return errors.New("denied message: " + client + " may not read it")
 	}

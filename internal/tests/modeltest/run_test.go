@@ -33,6 +33,7 @@ type run struct {
 	inbox      inbox
 	unreleased map[exchange]*packets.Publish
 	held       *heldMessage // see waitForSpace
+	graceEnds  time.Time    // see modeltest.Model.ClosedForResending
 	messages   int          // how many there have been, which makes their payloads differ
 
 	began   time.Time
@@ -159,6 +160,8 @@ func (r *run) do(s step) {
 		}
 	case "deny", "allow", "password", "ban", "unban", "remove":
 		r.operate(s)
+	case "ambiguous":
+		r.answerAmbiguously(s)
 	case "program":
 		r.program(s)
 	case "send":

@@ -78,7 +78,8 @@ type step struct {
 	Properties bool
 	Open       bool   // the PUBREL waits for the step "release"
 	Fault      string // hits the client's node after Millis, whether the PUBREC has come or not
-	Waits      bool   // a client whose message is held stays, and the others acknowledge theirs; else it leaves
+	Waits      bool   // a publisher stays while it waits, and the others acknowledge their messages; else it leaves
+	Excess     bool   // with Waits, it sends more than the broker holds; with Back, it then connects again
 	Dup        bool   // a PUBLISH that is repeated has DUP
 
 	More    int  // how many more messages are published or acknowledged

@@ -88,6 +88,9 @@ func (m *Model) mayHaveExpired(s *session) bool {
 
 // connect does what other clients may notice before the CONNACK.
 func (m *Model) connect(p *packets.Connect) {
+	if m.graced != nil && m.graced.id == p.ClientID {
+		m.graced = nil
+	}
 	s := m.sessions[p.ClientID]
 	if s == nil {
 		return
@@ -202,6 +205,24 @@ func (m *Model) Closed(client string) {
 		m.endSession(s)
 	}
 	m.Advance(m.now)
+}
+
+// willGrace is the time in seconds for which ClosedForResending delays a will. No script has a
+// longer Will Delay Interval.
+const willGrace = 30
+
+// ClosedForResending is Closed for a client whose messages the broker has discarded. Its will waits
+// even if the session ends, and any CONNECT of the client cancels it. It returns when the will has
+// been published otherwise. There must be no fault until then.
+func (m *Model) ClosedForResending(client string) (publishedAt time.Time) {
+	s := m.sessions[client]
+	if s.will != nil {
+		m.graced = &session{id: s.id, tenant: s.tenant, will: s.will, left: m.soon()}
+		publishedAt = m.graced.left.after(willGrace).latest
+	}
+	s.will = nil
+	m.Closed(client)
+	return publishedAt
 }
 
 func (m *Model) endSession(s *session) {

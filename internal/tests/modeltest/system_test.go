@@ -77,7 +77,7 @@ func brokerOptions(t *testing.T, setUp step, drops shoal.DropObserver) (opts []s
 		var err error
 		users, err = builtin.New(builtin.Config{FilterOnDelivery: setUp.Filter})
 		require.NoError(t, err)
-		opts = []shoal.Option{shoal.WithAuthenticator(users)}
+		opts = []shoal.Option{shoal.WithAuthenticator(ambiguousUsers{users, t})}
 	}
 	opts = append(opts, sleeptest.Extremes(setUp.Window))
 	// A script may leave messages unacknowledged for hours.
@@ -91,6 +91,9 @@ func brokerOptions(t *testing.T, setUp step, drops shoal.DropObserver) (opts []s
 	}
 	if setUp.Queue > 0 && setUp.Oldest {
 		limits.WhenFull = shoal.QueueDropOldest
+	}
+	if setUp.Protect { // see step.Excess
+		limits.ReceiveMaximum = 1
 	}
 	if setUp.Codes {
 		opts = append(opts, shoal.WithRefusalCodes())
