@@ -12,6 +12,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/access"
+	"github.com/shoalmq/shoal/internal/broker/backpressure"
 	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/packets"
@@ -230,6 +231,7 @@ func publishAll(ctx context.Context, b *shoal.Broker, due []*dueMessage,
 	for i, m := range due {
 		messages[i] = m.due()
 	}
+	ctx = backpressure.WithMaxWait(ctx, retryInterval) // the messages for other queues wait meanwhile
 	for i, err := range b.PublishBatch(access.ForUsers(ctx), messages) {
 		finish(due[i], err)
 	}

@@ -1,14 +1,32 @@
 package backpressure
 
-import "context"
+import (
+	"context"
+	"math"
+	"time"
+)
 
-type withoutWaitingKey struct{}
+// defaultWait is how long the application or a bridge waits in a line if its context has no deadline.
+const defaultWait = 5 * time.Second
 
-// WithoutWaiting returns a context with which a message of the application or of a bridge is refused
-// at once if there is no space for it, instead of waiting in a line.
-func WithoutWaiting(ctx context.Context) context.Context {
-	return context.WithValue(ctx, withoutWaitingKey{}, true)
+type maxWaitKey struct{}
+
+// WithMaxWait returns a context with which a message of the application or of a bridge waits in a
+// line for no longer than d. Unlike a deadline, d does not limit the wait for the store.
+func WithMaxWait(ctx context.Context, d time.Duration) context.Context {
+	return context.WithValue(ctx, maxWaitKey{}, d)
 }
 
-// MayWait reports whether ctx does not come from WithoutWaiting.
-func MayWait(ctx context.Context) bool { return ctx.Value(withoutWaitingKey{}) == nil }
+// WithoutWaiting returns a context with which a message is refused at once if there is no space.
+func WithoutWaiting(ctx context.Context) context.Context { return WithMaxWait(ctx, 0) }
+
+// MaxWait returns how long a message may wait in a line, unless ctx ends before.
+func MaxWait(ctx context.Context) time.Duration {
+	if d, ok := ctx.Value(maxWaitKey{}).(time.Duration); ok {
+		return d
+	}
+	if _, hasDeadline := ctx.Deadline(); hasDeadline {
+		return math.MaxInt64
+	}
+	return defaultWait
+}

@@ -25,9 +25,6 @@ import (
 // Hooks and handlers do not wait. A hook would stop the reader of a client, whose acknowledgements
 // may be what makes space, and a handler may be the consumer of the full queue.
 
-// localWaitTimeout is how long a call waits if its context has no deadline.
-const localWaitTimeout = 5 * time.Second
-
 // localRefusal says why a message of the application or of a bridge is refused.
 type localRefusal struct {
 	err      error
@@ -57,7 +54,7 @@ type localWait struct {
 	publisher string
 	mayWait   bool
 	isInLine  bool
-	timeout   <-chan time.Time // nil if the context has a deadline
+	timeout   <-chan time.Time
 	place     backpressure.Place
 
 	refused atomic.Pointer[refusedMessage]
@@ -68,12 +65,9 @@ type localWait struct {
 func (b *Broker) newLocalWait(ctx context.Context, publisher string) *localWait {
 	w := &localWait{
 		b: b, publisher: publisher, mayWait: b.mayWaitInLine(ctx, publisher),
-		called: make(chan struct{}, 1),
+		timeout: time.After(backpressure.MaxWait(ctx)), called: make(chan struct{}, 1),
 	}
 	w.place.Publisher = w
-	if _, hasDeadline := ctx.Deadline(); !hasDeadline {
-		w.timeout = time.After(localWaitTimeout)
-	}
 	return w
 }
 
@@ -81,7 +75,9 @@ func (b *Broker) newLocalWait(ctx context.Context, publisher string) *localWait 
 // the next call of await. Otherwise it leaves the line, and returns the error for the publisher.
 func (w *localWait) await(ctx context.Context, m *Message, r *localRefusal) error {
 	b := w.b
-	if !w.mayWait || m.QoS == 0 || r.waitsFor == (limits.Cause{}) {
+	// Messages that are published for clients share a goroutine, which no tenant may hold up.
+	delaysOthers := r.tenant != nil && limits.IsForClient(ctx)
+	if !w.mayWait || m.QoS == 0 || r.waitsFor == (limits.Cause{}) || delaysOthers {
 		w.leave()
 		return b.refuseLocal(m, w.publisher, r)
 	}
@@ -127,7 +123,7 @@ func (w *localWait) Call() { syncx.Notify(w.called) }
 
 // mayWaitInLine reports whether the caller is neither a hook nor a handler.
 func (b *Broker) mayWaitInLine(ctx context.Context, publisher string) bool {
-	return backpressure.MayWait(ctx) && !b.isByHandler(ctx, publisher) && !isInCallback()
+	return backpressure.MaxWait(ctx) > 0 && !b.isByHandler(ctx, publisher) && !isInCallback()
 }
 
 // callers has the prefixes of the functions that call hooks and handlers.
