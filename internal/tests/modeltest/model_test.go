@@ -171,7 +171,7 @@ func report(t *testing.T, s script, o outcome) {
 
 // Without these, no script might ever reach such a state.
 func TestScriptsReachEachWayToWait(t *testing.T) {
-	const full = `single latency=1 queue=2 protect
+	const full = `single latency=1 queue=2 protect excess
 subscribe client=b topic=t/will/# qos=1
 connect client=a node=2 expiry=3600 manual
 subscribe client=a topic=t/+ qos=1

@@ -223,7 +223,7 @@ func (r *run) program(s step) {
 	published()
 }
 
-// ambiguousClients has the ClientID about which the answers are ambiguous, for each *testing.T.
+// ambiguousClients has the client about which the answers are ambiguous, for each *testing.T.
 var ambiguousClients sync.Map
 
 // ambiguousUsers answers about one client as an HTTP service does with 404.
@@ -233,7 +233,7 @@ type ambiguousUsers struct {
 }
 
 func (u ambiguousUsers) Authorize(ctx context.Context, r *shoal.AccessRequest) error {
-	if id, _ := ambiguousClients.Load(u.t); id == r.ClientID {
+	if name, _ := ambiguousClients.Load(u.t); r.Principal != nil && name == r.Principal.Name {
 		return errors.Join(shoal.ErrTryAgain, errs.ErrAmbiguous)
 	}
 	return u.Users.Authorize(ctx, r)
@@ -249,7 +249,7 @@ func (r *run) answerAmbiguously(s step) {
 		return
 	}
 	r.settle()
-	ambiguousClients.Store(r.t, r.brokerID(s.Client))
+	ambiguousClients.Store(r.t, s.Client)
 	defer ambiguousClients.Delete(r.t)
 	r.system.broker(c.node).InvalidateAuthorization()
 	r.read()

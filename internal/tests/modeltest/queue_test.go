@@ -90,11 +90,18 @@ func (r *run) noteRelease() {
 // holdOn keeps the connection of a held message, and sends the message again on it. It reports
 // whether the broker has released the message, which it must unless a queue is still full.
 func (r *run) holdOn(c *conn, p *packets.Publish, s step) (isReleased bool) {
-	r.held = &heldMessage{c.client, c.node, func() { r.model.Sent(c.client, p) }}
+	began := time.Now()
+	r.held = &heldMessage{c.client, c.node, func() {
+		if c.hasExcess && time.Since(began) <= time.Second { // the broker waits so long before it discards
+			r.check(modeltest.ErrUnknowable)
+		}
+		r.model.Sent(c.client, p)
+		c.manual = c.manual || c.hasExcess // the broker reads nothing more
+	}}
 	again := *p
 	again.Dup = true
 	r.write(c, &again)
-	if s.Excess && p.QoS == 1 && !r.model.HasDelayedWillWithin(time.Minute) {
+	if s.Excess && r.holdsOne && p.QoS == 1 && !r.model.HasDelayedWillWithin(time.Minute) {
 		r.write(c, &packets.Publish{TopicName: "excess", QoS: 1, PacketID: requestID})
 		c.hasExcess = true
 	}
@@ -287,14 +294,18 @@ func (g *generator) drawQueues() {
 // addWaysToWait lets the program wait too, and some clients send more than the broker holds. It draws
 // no number, so that the fixed seeds keep their other steps.
 func (g *generator) addWaysToWait() {
+	hasExcess := g.script[0].Protect && len(g.clients)%2 == 0
+	g.script[0].Excess = hasExcess
 	lastWithWill := ""
 	for i := range g.script {
-		switch s := &g.script[i]; {
+		s := &g.script[i]
+		s.Open = s.Open && !hasExcess // it would use up the Receive Maximum
+		switch {
 		case s.Do == "connect" && s.Topic != "":
 			lastWithWill = s.Client
 		case s.Do == "program":
 			s.Waits = g.script[0].Protect && !s.Away
-		case s.Waits && i%3 == 0 && s.Fault == "":
+		case s.Waits && hasExcess && i%3 > 0:
 			s.Excess, s.Back, s.QoS = true, i%2 == 0, 1
 			s.Client = cmp.Or(lastWithWill, s.Client)
 		}

@@ -19,11 +19,12 @@ import (
 // run is one run of a script against a broker and the model. Only the readers of its connections
 // have goroutines of their own.
 type run struct {
-	t       *testing.T
-	model   *modeltest.Model
-	system  system
-	options modeltest.Options
-	codes   bool // see step.Codes
+	t        *testing.T
+	model    *modeltest.Model
+	system   system
+	options  modeltest.Options
+	codes    bool // see step.Codes
+	holdsOne bool // see step.Excess
 	// latency is the time of one trip between the nodes, or of one commit.
 	latency time.Duration
 
@@ -73,6 +74,7 @@ func play(t *testing.T, s script) (o outcome) {
 			unreleased: make(map[exchange]*packets.Publish), passwords: make(map[string]string),
 			conns: make(map[string]*conn), inbox: inbox{arrived: make(chan struct{}, 1)}, began: time.Now(),
 		}
+		r.holdsOne = setUp.Excess
 		r.inbox.dropsFirst = setUp.Tell || setUp.Oldest
 		r.system = startSystem(t, setUp, dropCounter{&r.inbox}, func(int) []shoal.Option { return nil })
 		r.started = time.Now()

@@ -79,8 +79,11 @@ type step struct {
 	Open       bool   // the PUBREL waits for the step "release"
 	Fault      string // hits the client's node after Millis, whether the PUBREC has come or not
 	Waits      bool   // a publisher stays while it waits, and the others acknowledge their messages; else it leaves
-	Excess     bool   // with Waits, it sends more than the broker holds; with Back, it then connects again
 	Dup        bool   // a PUBLISH that is repeated has DUP
+
+	// Excess, in the set-up, lets the broker hold one message for each client. With Waits, the client
+	// sends a second one, and with Back it then connects again.
+	Excess bool
 
 	More    int  // how many more messages are published or acknowledged
 	Refuse  bool // "ack" sends an error; "disconnect" asks for the will; "deny" denies the will too

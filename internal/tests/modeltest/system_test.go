@@ -92,7 +92,7 @@ func brokerOptions(t *testing.T, setUp step, drops shoal.DropObserver) (opts []s
 	if setUp.Queue > 0 && setUp.Oldest {
 		limits.WhenFull = shoal.QueueDropOldest
 	}
-	if setUp.Protect { // see step.Excess
+	if setUp.Excess {
 		limits.ReceiveMaximum = 1
 	}
 	if setUp.Codes {
