@@ -38,6 +38,9 @@ const (
 	reviewRetry = time.Second
 	// Space is short when at most one part in shortShare is free.
 	shortShare = 10
+	// minSlack is the least free space that is made in a store which is late in freeing space. With
+	// less, a small disk frees only a little at a time, and publishers wait for each step.
+	minSlack = 32 << 20
 	// returnTimeout is how long a full store has to free the space of dropped messages.
 	returnTimeout = 20 * time.Second
 	// largeMessage is a payload for which a store must have space to count as not full.
@@ -95,7 +98,8 @@ type review struct {
 	// tenants has the equal shares of the tenants with long queues. It is nil unless space is short.
 	tenants map[string]int64
 	covered int64 // up to this size, a queue need not borrow
-	wanted  int64 // no space is taken back once this much is free
+	// No space is taken back once wanted is free, but always until least is.
+	wanted, least int64
 }
 
 // newReview decides the shares. room includes the space that the store has still to free.
@@ -115,6 +119,9 @@ func newReview(measured, room int64, s *BacklogSurvey) *review {
 	r.wanted = tenth - tenth/reviewStep
 	if room < r.wanted-tenth/reviewStep {
 		r.covered = room / freeRoomShare
+	}
+	if measured < room/2 {
+		r.least = minSlack
 	}
 	return r
 }
@@ -294,7 +301,7 @@ func (r *reviewer) repay(ctx context.Context, result *review, room int64, long [
 			continue
 		}
 		r.lastBorrowed = borrowed
-		missing := min(freeRoomShare*size+share/reviewStep, result.wanted) - room
+		missing := max(result.least, min(freeRoomShare*size+share/reviewStep, result.wanted)) - room
 		if taken := r.takeBack(ctx, queues[tenant], share, missing); taken > 0 {
 			room += taken
 			r.borrow(tenant, size) // the next review finds out whether that was enough
