@@ -243,8 +243,8 @@ const DefaultDrainRate = 1000
 //
 // A session moves when its client connects to another node. The remaining sessions move when
 // this node leaves the cluster. Bridges and durable subscriptions move to another node that has
-// them too and is not drained; [Subscription.Next] then returns [ErrTakenOver]. Otherwise they go on
-// here without an interruption.
+// them too and is not drained; [Subscription.Next] then returns [ErrTakenOver]. Otherwise they go
+// on here without an interruption.
 //
 // If ctx ends first, Drain returns its error. The remaining clients then stay connected, but
 // the broker accepts no new connections until [Broker.UndrainNode] or a restart. If there is no

@@ -163,10 +163,10 @@ func (b *Broker) Limits() Limits {
 }
 
 // SetLimits replaces the limits of [WithLimits]. Zero fields mean the default. No client is
-// disconnected. All queues get their new limits at once, including those of offline clients, bridges
-// and durable subscriptions. A connected client keeps the limits of its connection until it connects
-// again: those that the CONNACK told it, InFlight, InFlightMinimum, OutboxBytes, WriteTimeout, and a
-// higher limit of Subscriptions. It affects only this node; call it on each.
+// disconnected. All queues get their new limits at once, including those of offline clients,
+// bridges and durable subscriptions. A connected client keeps the limits of its connection until it
+// connects again: those that the CONNACK told it, InFlight, InFlightMinimum, OutboxBytes,
+// WriteTimeout, and a higher limit of Subscriptions. It affects only this node; call it on each.
 func (b *Broker) SetLimits(l Limits) error {
 	if err := l.validate(); err != nil {
 		return errs.Invalid(err)

@@ -209,9 +209,9 @@ const (
 // have a reason code; see [ReasonCodeOf].
 //
 // While a queue, the disk, a tenant or the memory has no space for a message of QoS 1 or 2, Publish
-// waits in line with the clients, until the deadline of ctx or for 5 seconds if ctx has none. It then
-// returns Quota exceeded (0x97), and nobody has the message. A call that follows keeps the place in
-// the line. A hook, or the handler of a [WithSubscription], gets that error at once.
+// waits in line with the clients, until the deadline of ctx or for 5 seconds if ctx has none. It
+// then returns Quota exceeded (0x97), and nobody has the message. A call that follows keeps the
+// place in the line. A hook, or the handler of a [WithSubscription], gets that error at once.
 //
 // If this node is not serving, Publish waits for up to 5 seconds, because the cluster may be
 // electing a leader. Then it returns [ErrNotServing], with the reason code Server unavailable

@@ -71,7 +71,7 @@ func New(cfg Config) (*source.Authenticator, error) {
 	return newWithDial(cfg, (&net.Dialer{Timeout: dialTimeout}).DialContext)
 }
 
-func newWithDial(cfg Config, dial func(_ context.Context, network, address string) (net.Conn, error),
+func newWithDial(cfg Config, dial func(context.Context, string, string) (net.Conn, error),
 ) (*source.Authenticator, error) {
 	cfg = cfg.withDefaults()
 	if err := cfg.check(); err != nil {

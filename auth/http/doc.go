@@ -44,8 +44,8 @@
 // was deleted. The client then stays connected, but nothing passes from or to it until the service
 // decides: messages of QoS 1 and 2 wait, and those of QoS 0 are dropped.
 //
-// The service counts as down if it cannot be reached, does not answer in time, or answers 503. After
-// any other failure, such as 500 or a closed connection, the request is sent again with
+// The service counts as down if it cannot be reached, does not answer in time, or answers 503.
+// After any other failure, such as 500 or a closed connection, the request is sent again with
 // "shoal-probe" as name, password and topic. The service counts as down only if that fails too, so
 // that no input of a client can make it seem to be down.
 //

@@ -73,7 +73,8 @@ func ask[V any](ctx context.Context, a *Authenticator, c *cache[V], q question[V
 	if err == nil {
 		return result, nil
 	}
-	if stale && !errors.Is(err, errs.ErrAmbiguous) { // expired answers are stored only if WhenDown allows their use
+	// Expired answers are stored only if WhenDown allows their use.
+	if stale && !errors.Is(err, errs.ErrAmbiguous) {
 		a.n.stale.Add(1)
 		return old, nil
 	}

@@ -50,8 +50,8 @@ type known struct {
 	// of is the Authenticator that counts epoch; a successor may check the clients of another.
 	of        *Authenticator
 	isRefused bool // a later query has refused the user
-	// ambiguous is the error of a later query that may mean that the user was deleted. It holds until
-	// the source decides, and at is then the time of the last query.
+	// ambiguous is the error of a later query that may mean that the user was deleted. It holds
+	// until the source decides, and at is then the time of the last query.
 	ambiguous error
 }
 

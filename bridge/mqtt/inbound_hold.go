@@ -10,9 +10,10 @@ import (
 )
 
 // The reader of the connection must not wait for space in this broker, because it also reads the
-// acknowledgements of outgoing messages. So the bridge holds a refused message of QoS 1 or 2 without
-// an answer, and the later ones behind it, as the broker does for a client. Another goroutine waits
-// for their turn. They are forgotten with the connection, and the other broker sends them again.
+// acknowledgements of outgoing messages. So the bridge holds a refused message of QoS 1 or 2
+// without an answer, and the later ones behind it, as the broker does for a client. Another
+// goroutine waits for their turn. They are forgotten with the connection, and the other broker
+// sends them again.
 
 // maxHeldBytes limits the payloads that are held, except for a single one. A message beyond it ends
 // the connection, once the held ones are accepted.

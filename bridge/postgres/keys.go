@@ -43,9 +43,9 @@ const (
 CREATE INDEX IF NOT EXISTS shoal_keys_time ON %[1]s (bridge, time)`
 
 	// recordTable decides once whether the table $3 has no mask, and returns that. The first table
-	// gets the keys without a mask, unless they cannot all be its own: it is empty, or it was created
-	// by a later transaction than the oldest key. The user may not be allowed to read the table, so
-	// only the catalog is asked.
+	// gets the keys without a mask, unless they cannot all be its own: it is empty, or it was
+	// created by a later transaction than the oldest key. The user may not be allowed to read the
+	// table, so only the catalog is asked.
 	recordTable = `WITH oldest AS (
 	SELECT age(xmin) AS age FROM %[1]s WHERE bridge = $1 ORDER BY time LIMIT 1)
 INSERT INTO %[1]s AS k (bridge, block, ids)
@@ -55,7 +55,8 @@ SELECT $2::text, $4::uuid, (NOT EXISTS (SELECT FROM %[1]s WHERE bridge = $2 AND 
 		AND (relkind <> 'r' OR relhassubclass OR pg_relation_size(oid) > 0)) AND
 	NOT EXISTS (SELECT FROM pg_depend d, oldest
 		WHERE d.classid = 'pg_class'::regclass AND d.objid = $3
-			AND d.refclassid = 'pg_namespace'::regclass AND age(d.xmin) BETWEEN 0 AND oldest.age - 1)
+			AND d.refclassid = 'pg_namespace'::regclass
+			AND age(d.xmin) BETWEEN 0 AND oldest.age - 1)
 	))::int
 ON CONFLICT (bridge, block) DO UPDATE SET ids = k.ids
 RETURNING ids = 1`
@@ -106,7 +107,8 @@ func (k *keys) useTable(ctx context.Context, conn *pgx.Conn, oid uint32) error {
 	k.mask = block{}
 	copy(k.mask[4:15], sum[:]) // the time at the start of an ID keeps the index in order
 	var hasNoMask bool
-	err := conn.QueryRow(ctx, fmt.Sprintf(recordTable, k.name), k.bridge, k.bridge+tablesSuffix, oid,
+	err := conn.QueryRow(ctx, fmt.Sprintf(recordTable, k.name),
+		k.bridge, k.bridge+tablesSuffix, oid,
 		hex.EncodeToString(k.mask[:])).Scan(&hasNoMask)
 	if err != nil {
 		return fmt.Errorf("write to the table %s: %w", k.name, err)

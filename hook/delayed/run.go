@@ -231,7 +231,8 @@ func publishAll(ctx context.Context, b *shoal.Broker, due []*dueMessage,
 	for i, m := range due {
 		messages[i] = m.due()
 	}
-	ctx = backpressure.WithMaxWait(ctx, retryInterval) // the messages for other queues wait meanwhile
+	// The messages for other queues wait meanwhile.
+	ctx = backpressure.WithMaxWait(ctx, retryInterval)
 	for i, err := range b.PublishBatch(access.ForUsers(ctx), messages) {
 		finish(due[i], err)
 	}

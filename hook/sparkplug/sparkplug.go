@@ -195,7 +195,8 @@ func isOfLocalBridge(b *shoal.Broker, publisher string) bool {
 func (h *Hook) OptionalHooks() (hooks []any) {
 	for _, prefix := range h.prefixes { // a certificate needs the permission for its birth
 		hooks = append(hooks, access.Copies{
-			Prefix: prefix, Levels: levelsAfter(prefix), Filters: []string{nodeBirths, deviceBirths},
+			Prefix: prefix, Levels: levelsAfter(prefix),
+			Filters: []string{nodeBirths, deviceBirths},
 		})
 	}
 	if len(h.prefixes) > 1 {

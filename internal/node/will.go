@@ -201,8 +201,8 @@ func (n *clusterNode) WillDelayed(w *engine.Will) {
 	n.cancelInGrace(w)
 }
 
-// cancelInGrace cancels a will in its grace period if its client has claimed the ClientID again. The
-// replicated state does not know of that period, so it takes the will for due.
+// cancelInGrace cancels a will in its grace period if its client has claimed the ClientID again.
+// The replicated state does not know of that period, so it takes the will for due.
 func (n *clusterNode) cancelInGrace(w *engine.Will) {
 	if p := n.State().Placement(w.ClientID()); p != nil && p.Epoch > w.Epoch() {
 		w.CancelInGrace()

@@ -54,7 +54,7 @@ func (f *Files) paths() []string {
 type Certificates struct {
 	files   Files
 	current atomic.Pointer[versions]
-	read    atomic.Value                  // string: the checksum of the files that current was read from
+	read    atomic.Value                  // string: the checksum of the files of current
 	watcher atomic.Pointer[watch.Watcher] // nil unless Watch runs
 }
 

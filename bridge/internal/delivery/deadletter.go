@@ -71,10 +71,11 @@ func DeadLetter(ctx context.Context, h *shoal.BridgeHost, topic string, m *shoal
 ) {
 	why.Reason = redact.For(h.Logger().Handler(), why.Reason)
 	h.SetAside(m, why)
+	ctx = backpressure.WithoutWaiting(ctx)
 	published := false
 	_ = SendLetter(topic, Letter{Reason: why.Reason, Bridge: h.Name()}, m,
 		func(l shoal.Message) error {
-			err := h.PublishAsync(backpressure.WithoutWaiting(ctx), l, func(error) { m.Acknowledge() })
+			err := h.PublishAsync(ctx, l, func(error) { m.Acknowledge() })
 			published = err == nil
 			return err
 		})

@@ -115,8 +115,8 @@ func (r Restriction) allowsNone(filter string) bool {
 	})
 }
 
-// Append appends the encoding of a Restriction that is no Suspension, for another node. It leaves out
-// the hidden topics, because that node only needs it to know whom a full queue slows down.
+// Append appends the encoding of a Restriction that is no Suspension, for another node. It leaves
+// out the hidden topics, because that node only needs it to know whom a full queue slows down.
 func (r Restriction) Append(b []byte) []byte {
 	b = codec.AppendUint(b, uint64(len(r.lists)))
 	for _, list := range r.lists {

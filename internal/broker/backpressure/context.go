@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// defaultWait is how long the application or a bridge waits in a line if its context has no deadline.
+// defaultWait is how long the application or a bridge waits in a line if its context has no
+// deadline.
 const defaultWait = 5 * time.Second
 
 type maxWaitKey struct{}

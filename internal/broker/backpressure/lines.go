@@ -115,9 +115,9 @@ func (ls *Lines) Leave(p *Place) {
 	p.leave()
 }
 
-// StepOut is Leave for a publisher whose time is up, and which will probably try again. It keeps the
-// ticket under a name. A publisher would otherwise never reach the front of a line that takes longer
-// than its timeout.
+// StepOut is Leave for a publisher whose time is up, and which will probably try again. It keeps
+// the ticket under a name. A publisher would otherwise never reach the front of a line that takes
+// longer than its timeout.
 func (ls *Lines) StepOut(p *Place, name string) {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()

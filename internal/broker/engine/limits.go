@@ -26,8 +26,8 @@ func (b *Broker) initLimits() {
 // Limits returns the limits in force.
 func (b *Broker) Limits() limits.Limits { return b.limits.Load().Limits }
 
-// SetLimits replaces the limits, and applies them to all queues; see limits.Set.Replace and Renew. A
-// hibernating session has no copy of them, so it need not be woken.
+// SetLimits replaces the limits, and applies them to all queues; see limits.Set.Replace and Renew.
+// A hibernating session has no copy of them, so it need not be woken.
 func (b *Broker) SetLimits(l limits.Limits) {
 	b.limits.Replace(l)
 	for _, s := range b.sessions.liveClients() {

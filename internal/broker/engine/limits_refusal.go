@@ -278,7 +278,8 @@ func (b *Broker) checkSystemQueues(batch *Batch, byHandler bool) *localRefusal {
 	r := &batch.routed
 	if clientID := b.fullQueueFor(batch, byHandler); clientID != "" {
 		return &localRefusal{
-			err: errQueueFull, drop: metrics.DropBacklogFull, waitsFor: limits.CauseOfQueue(clientID),
+			err: errQueueFull, drop: metrics.DropBacklogFull,
+			waitsFor: limits.CauseOfQueue(clientID),
 		}
 	}
 	if r.QoS() == 0 || byHandler || strings.HasPrefix(r.publisher, naming.BridgePrefix) {

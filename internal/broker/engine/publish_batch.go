@@ -156,8 +156,8 @@ func (p *batchPublish) groupFrom(first int) (end, stored int) {
 }
 
 // publishGroup waits for everything that may keep the messages of a group back, and then routes
-// them. So no subscriber waits for the flush of the Batch meanwhile. It returns the start of the next
-// group, which is before end if a message has to wait in line.
+// them. So no subscriber waits for the flush of the Batch meanwhile. It returns the start of the
+// next group, which is before end if a message has to wait in line.
 func (p *batchPublish) publishGroup(ctx context.Context, first, end, stored int) (int, error) {
 	b := p.b
 	if err := b.awaitPublishing(ctx); err != nil {
@@ -273,8 +273,8 @@ func (p *batchPublish) refuse(i int, err error) {
 	p.refused[p.messages[i].TopicName] = err
 }
 
-// pollForSpace is for a hook or a handler, which does not wait in line. It waits for a moment while a
-// full queue refuses m, with which batch has started, and returns the last refusal. A batch would
+// pollForSpace is for a hook or a handler, which does not wait in line. It waits for a moment while
+// a full queue refuses m, with which batch has started, and returns the last refusal. A batch would
 // otherwise outrun even a consumer that keeps up with all clients.
 func (b *Broker) pollForSpace(ctx context.Context, batch *Batch, m *Message, r *localRefusal,
 	byHandler bool,

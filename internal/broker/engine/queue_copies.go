@@ -14,8 +14,8 @@ import (
 // used up leaves memory as usual.
 
 const (
-	// copiesShare is the memory limit divided by the size of all queues in memory up to which copies
-	// are kept. That leaves half of the allowance of limits.Shedder.
+	// copiesShare is the memory limit divided by the size of all queues in memory up to which
+	// copies are kept. That leaves half of the allowance of limits.Shedder.
 	copiesShare = 8
 	// defaultCopiesBytes is that size without a memory limit.
 	defaultCopiesBytes = 256 << 20

@@ -48,8 +48,8 @@ type storedWills struct {
 	due     map[*Will]struct{} // wills with a running timer
 	closed  bool
 	pending map[string]*pendingWills // by ClientID
-	// outlasting has the wills that may outlast their sessions, by ClientID: those that are published
-	// again after a refusal, and those with a grace period.
+	// outlasting has the wills that may outlast their sessions, by ClientID: those that are
+	// published again after a refusal, and those with a grace period.
 	outlasting map[string][]*Will
 	// imported are the wills of a backup whose delays have not started.
 	imported []*Will

@@ -57,9 +57,10 @@ func (l *Limits) setQueue(q Queue) {
 // Renew returns the limits that a session must have now. a are those that it had so far, or those
 // of its new connection, and q is the size of its queue.
 //
-// Whatever concerns the queue follows the limits in force. The others stay until the client connects
-// again, because its CONNACK or its window depends on them. So does a higher limit of subscriptions,
-// which the client may rely on. Sessions with equal limits share the result, as far as possible.
+// Whatever concerns the queue follows the limits in force. The others stay until the client
+// connects again, because its CONNACK or its window depends on them. So does a higher limit of
+// subscriptions, which the client may rely on. Sessions with equal limits share the result, as far
+// as possible.
 func (s *Set) Renew(a *Active, q Queue) *Active {
 	general := s.Load()
 	l := a.Limits

@@ -19,8 +19,8 @@ import (
 // more, had grown at the same time. Short queues count only with what they use.
 //
 // Until the queues have used nine tenths of their space, that growth simply uses what is free. In
-// the last tenth, a queue that exceeds a third of the free space borrows. Its messages are stored at
-// once, and Run then takes the space back from offline clients that have more than the share,
+// the last tenth, a queue that exceeds a third of the free space borrows. Its messages are stored
+// at once, and Run then takes the space back from offline clients that have more than the share,
 // starting with the one that has been offline longest. Nothing is taken unless a queue borrows, so
 // neither a restore nor another program that fills the disk costs a message.
 //
@@ -87,7 +87,8 @@ type sharing struct {
 	due  chan struct{}
 
 	mu sync.Mutex // no other lock is taken after it
-	// borrowed has, by tenant, the size of the longest queue that has borrowed since the last review.
+	// borrowed has, by tenant, the size of the longest queue that has borrowed since the last
+	// review.
 	borrowed map[string]int64
 }
 
@@ -95,7 +96,8 @@ type sharing struct {
 type review struct {
 	room  int64 // the free space at that time
 	share int64 // the size up to which any queue may use the free space
-	// tenants has the equal shares of the tenants with long queues. It is nil unless space is short.
+	// tenants has the equal shares of the tenants with long queues. It is nil unless space is
+	// short.
 	tenants map[string]int64
 	covered int64 // up to this size, a queue need not borrow
 	// No space is taken back once wanted is free, but always until least is.

@@ -21,8 +21,10 @@ const lockExpiry = time.Hour
 func whileLocked(ctx context.Context, b *engine.Broker, name string, fn func(context.Context) error,
 ) error {
 	o := inproc.Options{
-		SubscribeOptions: engine.SubscribeOptions{Name: name + naming.LockSuffix, Expiry: lockExpiry},
-		Idle:             true, KeepsFilters: true,
+		SubscribeOptions: engine.SubscribeOptions{
+			Name: name + naming.LockSuffix, Expiry: lockExpiry,
+		},
+		Idle: true, KeepsFilters: true,
 	}
 	locked := func(ctx context.Context, _ *inproc.Subscription) error { return fn(ctx) }
 	return inproc.WhileSubscribed(ctx, b, nil, o, locked)

@@ -63,7 +63,8 @@ func HasBareCounter(list []packets.UserProperty) bool {
 	if key == "" || strings.Trim(key, "+-0123456789") != "" { // ParseInt would allocate an error
 		return false
 	}
-	if n, err := strconv.ParseInt(key, 10, 64); err != nil || n >= counterLimit || n <= -counterLimit {
+	n, err := strconv.ParseInt(key, 10, 64)
+	if err != nil || n >= counterLimit || n <= -counterLimit {
 		return false
 	}
 	_, isStated := StatedTime(list)

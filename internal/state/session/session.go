@@ -53,8 +53,8 @@ type Overflow struct {
 
 // RoomTeller is the store of the queues.
 type RoomTeller interface {
-	// QueueRoom returns the size that one queue of a tenant may have now, or 0 if the queues stay in
-	// memory. It must not block.
+	// QueueRoom returns the size that one queue of a tenant may have now, or 0 if the queues stay
+	// in memory. It must not block.
 	QueueRoom(tenant string) int
 }
 

@@ -66,7 +66,7 @@ func (h *hoard) requireUnchanged(t *testing.T) {
 // contentOf describes all that an application can reach through exported fields.
 func contentOf(v reflect.Value) string {
 	var parts []string
-	switch v.Kind() { //nolint:exhaustive // the rest is printed as it is
+	switch v.Kind() {
 	case reflect.Invalid, reflect.Func, reflect.Chan:
 	case reflect.Pointer, reflect.Interface:
 		return contentOf(v.Elem())

@@ -52,8 +52,10 @@ func TestWillWaitsForAClientThatIsAskedToResend(t *testing.T) {
 	brief := packets.Connect{ProtocolVersion: packets.V5}
 	brief.Properties.SessionExpiryInterval = packets.Some(uint32(1))
 	kinds := []packets.Connect{
-		{ProtocolVersion: packets.V311, CleanStart: true}, {ProtocolVersion: packets.V311},
-		{ProtocolVersion: packets.V5, CleanStart: true}, lasting, brief,
+		{ProtocolVersion: packets.V311, CleanStart: true},
+		{ProtocolVersion: packets.V311},
+		{ProtocolVersion: packets.V5, CleanStart: true},
+		lasting, brief,
 	}
 	everywhere(t, holdsOne, func(t *testing.T, s *system) {
 		watcher := s.connect(2, "watcher")
