@@ -122,3 +122,26 @@ func checkLayout(t *testing.T, prepare layout) {
 	require.ErrorContains(t, a.Reload(), "still being written")
 	finish("dan")
 }
+
+// Linux reports these changes as writes, but no close follows, because nobody has opened the file.
+func TestChangeWithoutOpeningTheFileApplies(t *testing.T) {
+	t.Parallel() // it waits
+	path := t.TempDir() + "/users"
+	ann, bob := "ann:"+hash(t, "x")+"\n", "bob:"+hash(t, "x")+"\n"
+	require.NoError(t, os.WriteFile(path, []byte(ann+bob), 0o600))
+	a := open(t, file.Config{MosquittoPasswords: path})
+	requireRemoved := func(name string) {
+		require.Eventually(t, func() bool {
+			_, err := a.Authenticate(t.Context(), user(name, "x"))
+			return err != nil
+		}, timelimit.Of(10*time.Second), 100*time.Millisecond, "%s can still log in", name)
+		require.NoError(t, a.Reload())
+	}
+
+	require.NoError(t, os.Truncate(path, int64(len(ann))))
+	requireRemoved("bob")
+
+	require.NoError(t, os.WriteFile(path, []byte(bob), 0o600))
+	require.NoError(t, os.Chtimes(path, time.Time{}, time.Now())) // as touch -c -m does
+	requireRemoved("ann")
+}

@@ -129,7 +129,13 @@ func (w *writers) stateOf(path string) writerState {
 	states := []writerState{w.states[w.entries[path][0]], w.states[w.entries[path][1]]}
 	w.mu.Unlock()
 	switch {
-	case slices.Contains(states, writing), states[0] == created && isEmpty(path):
+	case states[0] == created && isEmpty(path):
+		return writing
+	case slices.Contains(states, writing):
+		// No close follows if the size or the time of the file was set through its path.
+		if askKernel(path) == closed {
+			return closed
+		}
 		return writing
 	case slices.Contains(states, closed):
 		return closed
