@@ -177,3 +177,33 @@ func payloadsOf(t *testing.T, sub *shoal.Subscription) (list []string) {
 		list = append(list, string(m.Payload))
 	}
 }
+
+// The hub has more commands than the bridge takes at once, and their consumer is away.
+func TestOutgoingMessagesPassWhileManyCommandsWait(t *testing.T) {
+	for _, version := range []packets.Version{packets.V5, packets.V311} {
+		t.Run(version.String(), func(t *testing.T) {
+			simulate(t, func(t *testing.T, r *rig) {
+				r.startSite(mqtt.Config{
+					In: []mqtt.Rule{{Filter: "t", QoS: 1}}, Out: []mqtt.Rule{{Filter: "readings", QoS: 1}},
+					Version: version,
+				}, shoal.WithLimits(shoal.Limits{QueuedMessages: 10}))
+				options := shoal.SubscribeOptions{Name: "slow", QoS: 1}
+				sub, err := r.site.Subscribe(t.Context(), []string{"t"}, options)
+				require.NoError(t, err)
+				sub.Close()
+				readings := watch(t, r.hub.Load(), "readings")
+				post(t, r.hub.Load(), 1, "t", counting(0, 2000)...)
+				time.Sleep(time.Second)
+
+				post(t, r.site, 1, "readings", counting(0, 100)...)
+				time.Sleep(time.Second)
+				require.Equal(t, counting(0, 100), readings.all())
+				require.EqualValues(t, 1, r.dials.Load())
+
+				sub, err = r.site.Subscribe(t.Context(), []string{"t"}, options)
+				require.NoError(t, err)
+				require.Equal(t, counting(0, 2000), payloadsOf(t, sub))
+			})
+		})
+	}
+}

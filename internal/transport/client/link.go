@@ -160,12 +160,6 @@ func (l *link) read(ctx context.Context) error {
 		if err := l.handle(ctx, h, body); err != nil {
 			return err
 		}
-		if h.Type != packets.TypePublish || !l.isFull() {
-			continue
-		}
-		if err := l.c.awaitReceived(ctx); err != nil {
-			return err
-		}
 	}
 }
 
@@ -180,6 +174,13 @@ func (l *link) handle(ctx context.Context, h packets.FixedHeader, body []byte) e
 			return err
 		}
 		l.settle() // Config.Receive may wait for space that the answered messages take
+		// Only a message beyond the limit stops the reader, which also has to read the answers to the
+		// client's own messages.
+		if p.QoS > 0 && l.isFull() {
+			if err := l.c.awaitReceived(ctx); err != nil {
+				return err
+			}
+		}
 		l.received(ctx, p.Clone())
 		return nil
 	case packets.TypePubAck:
