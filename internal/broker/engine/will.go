@@ -237,7 +237,8 @@ func (w *Will) PublishNow() {
 	default:
 		p := publishOf(&m)
 		// if it cannot be retained, subscribers still get it
-		m.Retain = m.Retain && b.limits.MayRetain(&p, client.ClientID)
+		m.Retain = m.Retain && !w.isOvertakenInGrace(m.TopicName) &&
+			b.limits.MayRetain(&p, client.ClientID)
 		w.send(&m)
 		return
 	}

@@ -49,6 +49,22 @@ func (w *Will) hadGrace() bool {
 	return w.hasGrace
 }
 
+// isOvertakenInGrace reports whether a topic has got a retained message since the grace period
+// started. A device that has returned under another ClientID may have retained "online" there, which
+// would have replaced a will that was on time.
+func (w *Will) isOvertakenInGrace(topic string) bool {
+	w.mu.Lock()
+	ends := w.graceEnds
+	w.mu.Unlock()
+	if ends.IsZero() {
+		return false
+	}
+	b := w.b
+	started := b.Nano() + b.clock.Correction() - int64(time.Since(ends)+willGrace)
+	m, ok := b.retainedStore.Get(topic)
+	return ok && m.ArrivedAt() > started
+}
+
 // CancelInGrace cancels the will if it has a grace period that is not over.
 func (w *Will) CancelInGrace() {
 	if w.startGrace() > 0 {

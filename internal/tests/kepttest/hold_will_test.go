@@ -123,3 +123,29 @@ func TestWillOfAClientThatIsAskedToResendOutlastsItsBroker(t *testing.T) {
 		watcher.ExpectNoMessage(time.Minute)
 	})
 }
+
+// Many devices choose a new ClientID for each connection, so their return cancels no will.
+func TestDelayedOfflineDoesNotReplaceOnline(t *testing.T) {
+	everywhere(t, holdsOne, func(t *testing.T, s *system) {
+		connect := func(id, topic string) *mqtttest.Client {
+			c := mqtttest.New(t, s.dial(1), packets.V311)
+			c.Timeout = time.Minute
+			c.Connect(&packets.Connect{
+				ClientID: id, CleanStart: true,
+				Will: &packets.Will{TopicName: topic, Payload: []byte("offline"), QoS: 1, Retain: true},
+			})
+			c.PublishAsync(&packets.Publish{TopicName: topic, Payload: []byte("online"), Retain: true})
+			return c
+		}
+		s.fillBackend()
+		s.disconnectForResending(connect("first", "state/back"), connect("other", "state/gone"))
+		time.Sleep(time.Second)
+		connect("second", "state/back")
+		time.Sleep(time.Minute)
+		for topic, want := range map[string]string{"state/back": "online", "state/gone": "offline"} {
+			retained, err := s.broker(2).Retained(topic)
+			require.NoError(t, err)
+			require.Equal(t, want, string(retained[0].Payload), topic)
+		}
+	})
+}
