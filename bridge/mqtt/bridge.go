@@ -10,8 +10,8 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/bridge/internal/delivery"
 	"github.com/shoalmq/shoal/internal/base/outbox"
+	"github.com/shoalmq/shoal/internal/base/pace"
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/broker/backpressure"
 	"github.com/shoalmq/shoal/internal/transport/client"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -117,7 +117,7 @@ func (b *Bridge) newCrossing(ctx context.Context, h *shoal.BridgeHost) *crossing
 		b: b, h: h, ctx: ctx, limits: make(map[string]bool), refused: syncx.NewBatcher[refusal](),
 		sessionLost: make(chan struct{}, 1), recorder: newRecorder(ctx, h.Name()),
 	}
-	c.inBurst = backpressure.WithoutWaiting(outbox.WithBurst(ctx, &c.incoming))
+	c.inBurst = pace.WithoutWaiting(outbox.WithBurst(ctx, &c.incoming))
 	c.held.added = make(chan struct{}, 1)
 	c.problems.Host = h
 	c.inbound.Host = h

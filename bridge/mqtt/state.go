@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/internal/broker/backpressure"
+	"github.com/shoalmq/shoal/internal/base/pace"
 	"github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -38,7 +38,7 @@ func (c *crossing) tellLocally(state string) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.ctx), stateTimeout)
 	defer cancel()
 	m := shoal.Message{TopicName: topic, Payload: []byte(state), QoS: 1, Retain: true}
-	if err := c.h.Publish(backpressure.WithoutWaiting(ctx), m); err != nil {
+	if err := c.h.Publish(pace.WithoutWaiting(ctx), m); err != nil {
 		c.h.Logger().Warn("the state of the bridge was not published", "topic", topic, "error", err)
 	}
 }

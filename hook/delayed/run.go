@@ -10,9 +10,9 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/base/pace"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/access"
-	"github.com/shoalmq/shoal/internal/broker/backpressure"
 	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/packets"
@@ -232,7 +232,7 @@ func publishAll(ctx context.Context, b *shoal.Broker, due []*dueMessage,
 		messages[i] = m.due()
 	}
 	// The messages for other queues wait meanwhile.
-	ctx = backpressure.WithMaxWait(ctx, retryInterval)
+	ctx = pace.WithMaxWait(ctx, retryInterval)
 	for i, err := range b.PublishBatch(access.ForUsers(ctx), messages) {
 		finish(due[i], err)
 	}

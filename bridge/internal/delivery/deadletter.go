@@ -14,9 +14,9 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/bridge/document"
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/base/pace"
 	"github.com/shoalmq/shoal/internal/base/redact"
 	"github.com/shoalmq/shoal/internal/broker/access"
-	"github.com/shoalmq/shoal/internal/broker/backpressure"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -71,7 +71,7 @@ func DeadLetter(ctx context.Context, h *shoal.BridgeHost, topic string, m *shoal
 ) {
 	why.Reason = redact.For(h.Logger().Handler(), why.Reason)
 	h.SetAside(m, why)
-	ctx = backpressure.WithoutWaiting(ctx)
+	ctx = pace.WithoutWaiting(ctx)
 	published := false
 	_ = SendLetter(topic, Letter{Reason: why.Reason, Bridge: h.Name()}, m,
 		func(l shoal.Message) error {

@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/base/pace"
 	"github.com/shoalmq/shoal/internal/base/redact"
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/broker/backpressure"
 	"github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -138,7 +138,7 @@ func (p *Inbound) setAside(ctx context.Context, m shoal.Message, why shoal.Refus
 	h.SetAsideIncoming(ctx, m, why, then)
 	// A letter that cannot be published is still kept.
 	_ = SendLetter(LetterTopic(h.Name()), letter, &m, func(l shoal.Message) error {
-		return h.PublishAsync(backpressure.WithoutWaiting(ctx), l, func(error) {})
+		return h.PublishAsync(pace.WithoutWaiting(ctx), l, func(error) {})
 	})
 }
 
@@ -164,7 +164,7 @@ func (p *Inbound) Resend(ctx context.Context, m *shoal.Message) bool {
 		return true
 	}
 	// The outgoing messages behind it must not wait for a queue of this broker.
-	if err := p.Host.PublishAsync(backpressure.WithoutWaiting(ctx), again, finish); err != nil {
+	if err := p.Host.PublishAsync(pace.WithoutWaiting(ctx), again, finish); err != nil {
 		finish(err)
 	}
 	return true

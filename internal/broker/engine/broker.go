@@ -288,7 +288,7 @@ func New(cfg Config) *Broker {
 		Disconnect: b.disconnectBanned,
 	})
 	b.values = b.WithPublic(context.Background())
-	b.hookValues = backpressure.WithoutWaiting(b.values)
+	b.hookValues = pace.WithoutWaiting(b.values)
 	return b
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/guard"
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/base/pace"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/backpressure"
 	"github.com/shoalmq/shoal/internal/broker/limits"
@@ -65,7 +66,7 @@ type localWait struct {
 func (b *Broker) newLocalWait(ctx context.Context, publisher string) *localWait {
 	w := &localWait{
 		b: b, publisher: publisher, mayWait: b.mayWaitInLine(ctx, publisher),
-		timeout: time.After(backpressure.MaxWait(ctx)), called: make(chan struct{}, 1),
+		timeout: time.After(pace.MaxWait(ctx)), called: make(chan struct{}, 1),
 	}
 	w.place.Publisher = w
 	return w
@@ -123,7 +124,7 @@ func (w *localWait) Call() { syncx.Notify(w.called) }
 
 // mayWaitInLine reports whether the caller is neither a hook nor a handler.
 func (b *Broker) mayWaitInLine(ctx context.Context, publisher string) bool {
-	return backpressure.MaxWait(ctx) > 0 && !b.isByHandler(ctx, publisher) && !isInCallback()
+	return pace.MaxWait(ctx) > 0 && !b.isByHandler(ctx, publisher) && !isInCallback()
 }
 
 // callers has the prefixes of the functions that call hooks and handlers.

@@ -13,8 +13,8 @@ import (
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/builtin"
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/base/pace"
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/broker/backpressure"
 	"github.com/shoalmq/shoal/internal/tests/modeltest"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -198,7 +198,7 @@ func (r *run) program(s step) {
 	if s.Waits {
 		isKnown, err = r.publishInLine(node, m, published)
 	} else {
-		ctx, cancel := context.WithTimeout(backpressure.WithoutWaiting(r.t.Context()), patience)
+		ctx, cancel := context.WithTimeout(pace.WithoutWaiting(r.t.Context()), patience)
 		defer cancel()
 		err = r.system.broker(node).Publish(ctx, m)
 	}

@@ -1,4 +1,4 @@
-package backpressure
+package pace
 
 import (
 	"context"
@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// defaultWait is how long the application or a bridge waits in a line if its context has no
+// defaultWait is how long the application or a bridge waits for space if its context has no
 // deadline.
 const defaultWait = 5 * time.Second
 
@@ -21,7 +21,7 @@ func WithMaxWait(ctx context.Context, d time.Duration) context.Context {
 // WithoutWaiting returns a context with which a message is refused at once if there is no space.
 func WithoutWaiting(ctx context.Context) context.Context { return WithMaxWait(ctx, 0) }
 
-// MaxWait returns how long a message may wait in a line, unless ctx ends before.
+// MaxWait returns how long a message may wait for space, unless ctx ends before.
 func MaxWait(ctx context.Context) time.Duration {
 	if d, ok := ctx.Value(maxWaitKey{}).(time.Duration); ok {
 		return d
