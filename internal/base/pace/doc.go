@@ -10,5 +10,6 @@
 // The delays are calculated in advance. No publisher waits for an event, so clients that wait for
 // each other cannot block each other forever.
 //
-// The package also measures the Rate of a subscriber, which limits its messages in flight.
+// The package also measures the Rate of a subscriber, which limits its messages in flight. MaxWait
+// says how long the application or a bridge waits for a queue that refuses messages.
 package pace
