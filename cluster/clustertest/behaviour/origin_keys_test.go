@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -150,6 +151,13 @@ func TestEqualPartsOfAMessageHaveDifferentIDs(t *testing.T) {
 			packets.UserProperty{Key: "unit", Value: "°C"})
 		return part
 	}
+	var seconds atomic.Int64
+	withInvalidTime := func(m shoal.Message) shoal.Message { // the unit should be milliseconds
+		m.Properties.UserProperties = append(m.Properties.UserProperties, packets.UserProperty{
+			Key: "shoal-time", Value: strconv.FormatInt(1_800_000_000+seconds.Add(1), 10),
+		})
+		return m
+	}
 	for name, tc := range map[string]struct {
 		part           func(shoal.Message) shoal.Message
 		isHook, fails  bool
@@ -157,6 +165,7 @@ func TestEqualPartsOfAMessageHaveDifferentIDs(t *testing.T) {
 	}{
 		"copies of the message": {part: copied, delivered: 8, ids: 4},
 		"a call that fails":     {part: copied, fails: true, delivered: 12, ids: 4},
+		"with invalid times":    {part: withInvalidTime, delivered: 8, ids: 4},
 		"its properties":        {part: withProperties, delivered: 8, ids: 8},
 		"its User Properties":   {part: withClonedList, delivered: 8, ids: 8},
 		"in a hook":             {part: copied, isHook: true, delivered: 8, ids: 8},

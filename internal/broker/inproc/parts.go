@@ -25,13 +25,15 @@ func (d *Delivery) KeyForPart(topic string, payload []byte, list []packets.UserP
 	for ; p == nil; p = d.parts.Load() {
 		d.parts.CompareAndSwap(nil, &parts{counts: make(map[core.ID]int)})
 	}
-	contents, _ := (&core.Keyed{TopicName: topic, Payload: payload, UserProperties: list}).ID()
+	// The new key decides whether the stated time tells two parts apart.
+	key := core.KeyFor(d.ID.Bytes(), list)
+	part := core.Keyed{TopicName: topic, Payload: payload, UserProperties: core.WithKey(list, key)}
+	contents, _ := part.ID()
 	p.mu.Lock()
 	p.counts[contents]++
 	number := p.counts[contents]
 	p.mu.Unlock()
 
-	key := core.KeyFor(d.ID.Bytes(), list)
 	if number > 1 {
 		key += " " + strconv.Itoa(number)
 	}
