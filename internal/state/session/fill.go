@@ -20,6 +20,10 @@ func (s *Session) most() Size {
 	}
 	tenant := s.log.Tenant()
 	most := s.limits.Most(tenant)
+	if s.limits.DropOldest && o.Bytes && o.Store.QueueRoom(tenant) > 0 {
+		most.Bytes = max(most.Bytes, s.reached())
+		return most
+	}
 	if s.paged == nil || o.Store.QueueRoom(tenant) > 0 {
 		return most
 	}

@@ -63,6 +63,28 @@ func (s *Session) DropOldestWhile(choose func(*Entry) (Why, bool)) {
 // DropsOldest returns Limits.DropOldest.
 func (s *Session) DropsOldest() bool { return s.limits.DropOldest }
 
+// reached returns the size in bytes up to which the queue has been allowed to grow. A limit that
+// comes from the store falls as other queues grow, even those of other tenants. Such a limit stops
+// the growth of this queue, but does not shorten it below this size.
+func (s *Session) reached() int {
+	if s.pacing == nil || s.pacing.reached == 0 {
+		return s.bytes
+	}
+	return s.pacing.reached
+}
+
+// noteReached brings reached up to date before a message with a cost is pushed.
+func (s *Session) noteReached(cost int) {
+	if s.pacing == nil && !s.full(cost) {
+		return
+	}
+	size, reached := s.bytes+cost, s.reached()
+	if size < reached-reached/16 { // messages have left, and not only to make space for a new one
+		reached = size
+	}
+	s.ensurePacing().reached = max(reached, min(size, s.limits.Most(s.log.Tenant()).Bytes))
+}
+
 // HasSurplus reports whether the queue must drop its oldest entries, even after some have left.
 func (s *Session) HasSurplus(leaving Size) bool {
 	size := Size{s.live - leaving.Len, s.bytes - leaving.Bytes}

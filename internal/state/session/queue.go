@@ -13,6 +13,9 @@ func (s *Session) Push(e Entry) bool { return s.pushWithinLimits(&e) }
 
 func (s *Session) pushWithinLimits(e *Entry) bool {
 	cost := e.Msg.Cost()
+	if s.limits.DropOldest && s.limits.Overflow.Bytes {
+		s.noteReached(cost)
+	}
 	for s.full(cost) {
 		mayDrop := s.limits.DropOldest && cost <= max(s.limits.QueuedBytes, s.most().Bytes)
 		if mayDrop && s.dropOldest() {

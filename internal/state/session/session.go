@@ -174,6 +174,7 @@ type pacing struct {
 	gating    *gating       // nil unless entries have to pass a Gate
 	index     idIndex       // usually nil
 	catchUp   *catchUp      // usually nil
+	reached   int           // see Session.reached; 0 if it is not known
 }
 
 // ListedBytes returns the part of Bytes that is Listed.

@@ -387,3 +387,19 @@ func TestLimitsForClientsOnly(t *testing.T) {
 		requireNumbers(t, s.connect(1, "device"), 10)
 	})
 }
+
+// The limit of a stored queue falls as others grow. That must not delete what the queue already has.
+func TestAQueueThatDropsItsOldestLosesNoSpaceToAnotherTenant(t *testing.T) {
+	longtest.SingleIfQuick(t)
+	options := []shoal.Option{countAtOnce, shoal.WithLimits(shoal.Limits{WhenFull: shoal.QueueDropOldest})}
+	withLittleSpace(t, options, func(t *testing.T, s *system) {
+		const stored = 230
+		s.leaveWith("a:backend", stored)
+		for i := range 6 {
+			s.leaveWith(fmt.Sprint("b:forgotten-", i), 1000/(5+i))
+		}
+		s.queueFor("a:backend", 20)
+		time.Sleep(time.Minute)
+		require.InDelta(t, stored, s.connect(1, "a:backend").Count(time.Second), 2)
+	})
+}
