@@ -11,7 +11,7 @@ import (
 // While a store lacks a replica, a failover can lose what the store has confirmed. New entries then
 // stay in memory after their commit, so that the broker can write them again. They are only copies:
 // the queues keep the limits of stored queues, and a queue that grows when the memory for copies is
-// used up leaves memory as usual.
+// used up gives up its oldest copies.
 
 const (
 	// copiesShare is the memory limit divided by the size of all queues in memory up to which
@@ -52,6 +52,10 @@ func (b *Broker) keepsCopies() bool {
 	queued := b.totals.UsedByAll(limits.QueuedBytes) + b.totals.Streams.Used(limits.QueuedBytes)
 	return queued-paged < maxBytes && !b.memory.InReserve()
 }
+
+// keepsSomeCopies reports whether entries should leave memory only until the others fit. The broker
+// has a pager.
+func (b *Broker) keepsSomeCopies() bool { return b.pager.isCopying.Load() && !b.memory.InReserve() }
 
 // watchCopies lets the copies leave memory when that gets short, and when they are no longer
 // needed. Without it, they would stay in each queue that gets no further message.

@@ -134,13 +134,24 @@ func (q *storedQueue) page(now int64) {
 		if code.IsError() || !q.mayPageOut() {
 			return
 		}
-		if !q.sweepSet().PageOut(&q.Session, mark, b.Nano()) || q.Mark() != mark {
+		part, before := mark, q.pagedLen()
+		part.KeepsNewest = b.keepsSomeCopies()
+		if !q.sweepSet().PageOut(&q.Session, part, b.Nano()) || q.Mark() != mark ||
+			part.KeepsNewest && q.pagedLen() > before {
 			owner.mark(duePage)
 		}
 		owner.pagedChanged()
 	})
 	committed.SetLinger(ack.MaxLinger) // otherwise each reading would get a commit of its own
 	b.pager.store.AfterCommit(owner.ClientID(), committed)
+}
+
+// pagedLen returns the number of entries that are only in the store.
+func (q *storedQueue) pagedLen() int {
+	if paged := q.Paged(); paged != nil {
+		return paged.Len
+	}
+	return 0
 }
 
 func (q *storedQueue) mayPageOut() bool {

@@ -103,10 +103,12 @@ func (s *Session) WantsPage(now int64) bool {
 type Mark struct {
 	last  uint64
 	holes uint32
+	// KeepsNewest makes PageOut remove only the oldest eighth of the entries after the paged ones.
+	KeepsNewest bool
 }
 
 // Mark returns the present moment.
-func (s *Session) Mark() Mark { return Mark{s.seq, s.holes} }
+func (s *Session) Mark() Mark { return Mark{last: s.seq, holes: s.holes} }
 
 // after returns the position of the first entry in memory whose number is greater than seq.
 func (s *Session) after(seq uint64) int {
@@ -141,6 +143,13 @@ func (s *Session) PageOut(m Mark, now int64) bool {
 				keep = Size{keep.Len - 1, keep.Bytes - e.Msg.Cost()}
 			}
 		}
+	}
+	if m.KeepsNewest {
+		from := first
+		if s.paged != nil { // the paged range must not include entries that stay in memory
+			from = max(from, s.after(s.paged.Through))
+		}
+		end -= max(0, end-from) * 7 / 8
 	}
 	for i := first; i < end; i++ {
 		if e := s.out.at(i); e.State != Done {

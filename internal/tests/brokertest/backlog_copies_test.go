@@ -61,3 +61,25 @@ func TestCopiesForADegradedStoreAreLimitedAndReleased(t *testing.T) {
 		require.LessOrEqual(t, inMemoryAfter(time.Minute), int64(0))
 	})
 }
+
+func TestALongQueueKeepsAsManyCopiesAsFit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const limit, size, sessions, messages = 2 << 30, 128 << 10, 8, 400
+		store := &replicatedServer{Store: memory.New()}
+		b := start(t, shoal.WithStorage(store), shoal.WithMemoryLimit(limit))
+		for i := range sessions {
+			subscribeAndLeave(t, b, strconv.Itoa(i), 1, "t")
+		}
+		store.lacksReplica.Store(true)
+		var published int64 // a message counts for each session
+		for range messages {
+			m := shoal.Message{TopicName: "t", QoS: 1, Payload: make([]byte, size)}
+			require.NoError(t, b.Publish(t.Context(), m))
+			published += size * sessions
+			time.Sleep(time.Second)
+			copies := published - b.Metrics().BacklogBytes
+			require.Less(t, copies, int64(limit/8))
+			require.GreaterOrEqual(t, copies, min(published, limit/8*95/100))
+		}
+	})
+}
