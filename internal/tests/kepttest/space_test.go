@@ -403,3 +403,13 @@ func TestAQueueThatDropsItsOldestLosesNoSpaceToAnotherTenant(t *testing.T) {
 		require.InDelta(t, stored, s.connect(1, "a:backend").Count(time.Second), 2)
 	})
 }
+
+func TestAQueueThatDropsItsOldestStaysWithinItsShare(t *testing.T) {
+	longtest.SingleIfQuick(t)
+	options := []shoal.Option{countAtOnce, shoal.WithLimits(shoal.Limits{WhenFull: shoal.QueueDropOldest})}
+	withLittleSpace(t, options, func(t *testing.T, s *system) {
+		s.leaveWith("backend", 600)
+		time.Sleep(time.Minute)
+		require.InEpsilon(t, space/4, s.queueOf("backend").QueuedBytes, 0.1)
+	})
+}
