@@ -8,6 +8,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/sweeps"
+	"github.com/shoalmq/shoal/internal/state/naming"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -72,6 +73,7 @@ func (s *Session) measure(all *limits.Holdings[*Session], pages bool) {
 		Session: s, Pages: pages && s.isPersistent(), IsProtected: s.isProtected(),
 		IsLasting: s.expiry > 0,
 	}
+	h.Tenant, _ = naming.SplitTenant(s.clientID)
 	s.queue.Entries(func(e *core.Entry) { all.AddQueued(&h, e.Msg) })
 	if c != nil {
 		c.mu.Lock()

@@ -24,8 +24,8 @@ const (
 // allowance. Without it, a few clients that do not read would take the broker to the point where it
 // refuses everybody. Beyond the allowance, the clients that hold the most pay:
 //
-//  1. Queues that cannot go to the disk lose their oldest unsent messages. Protected ones refuse
-//     their publishers instead.
+//  1. Queues that cannot go to the disk lose their oldest unsent messages, in the tenants that
+//     hold the most. Protected ones refuse their publishers instead.
 //  2. No client gets much more in flight, or much of its backlog into memory.
 //  3. If only the reserve is left, a client that acknowledges nothing is disconnected. While the
 //     broker refuses everybody, so is one that does acknowledge.
@@ -97,10 +97,10 @@ func (sh *Shedder[S]) Decide(all *Holdings[S], m ShedMemory, now time.Time) Shed
 	steps := ShedSteps[S]{
 		IsShort: all.unpaged+all.paged > allowance, HoldsBackLarge: all.lasting > allowance*3/2,
 	}
-	level := all.level(Holder[S].unpaged, all.unpaged, allowance)
+	levels := all.levelsOfTenants(allowance)
 	for _, h := range all.holders {
-		if h.unpaged() > level {
-			part := 1 - float64(level)/float64(h.unpaged())
+		if most := levels[h.Tenant]; h.unpaged() > most {
+			part := 1 - float64(most)/float64(h.unpaged())
 			cut := ShedCut[S]{h.Session, part, int64(part * float64(h.queued)), h.Pages}
 			steps.Cuts = append(steps.Cuts, cut)
 		}
@@ -109,9 +109,9 @@ func (sh *Shedder[S]) Decide(all *Holdings[S], m ShedMemory, now time.Time) Shed
 	sh.exceeded = sum+all.paged > allowance
 	before := sh.large
 	sh.large = make(map[S]observation)
-	level = max(all.level(Holder[S].releasable, sum, allowance), HarmlessBytes)
+	most := max(level(all.mostReleasable(), sum, allowance), HarmlessBytes)
 	for _, h := range all.holders {
-		if !inReserve || h.releasable() <= level || h.IsProtected { // its queue could end with it
+		if !inReserve || h.releasable() <= most || h.IsProtected { // its queue could end with it
 			continue
 		}
 		since, wasLarge := before[h.Session]

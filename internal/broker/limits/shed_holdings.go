@@ -21,6 +21,7 @@ func MemoryOf(m *core.Message) int64 { return entryBytes + int64(m.Memory()) }
 // Holder is a session, and the memory that it had. It includes messages that others share.
 type Holder[S any] struct {
 	Session          S
+	Tenant           string
 	Pages            bool   // unsent messages go to the disk
 	IsProtected      bool   // its full queue refuses publishers
 	IsLasting        bool   // it outlives its connection
@@ -28,6 +29,7 @@ type Holder[S any] struct {
 
 	queued, qos0 int64
 	buffers      int64 // of the connection
+	added        int64 // its part of Holdings.unpaged
 }
 
 // HasQueued reports whether AddQueued was called.
@@ -74,7 +76,7 @@ func (all *Holdings[S]) AddQueued(h *Holder[S], m *core.Message) {
 	if h.Pages {
 		all.paged += added
 	} else {
-		all.unpaged += added
+		h.added += added
 	}
 	if h.IsLasting {
 		all.lasting += added
@@ -84,13 +86,13 @@ func (all *Holdings[S]) AddQueued(h *Holder[S], m *core.Message) {
 // AddQoS0 counts a QoS 0 message that waits for a slow client.
 func (all *Holdings[S]) AddQoS0(h *Holder[S], m *core.Message) {
 	h.qos0 += MemoryOf(m)
-	all.unpaged += all.addedBy(m)
+	h.added += all.addedBy(m)
 }
 
 // AddConn counts the bytes of such messages that are encoded, and the buffers of the connection.
 func (all *Holdings[S]) AddConn(h *Holder[S], encoded, buffers int64) {
 	h.qos0 += encoded
-	all.unpaged += encoded
+	h.added += encoded
 	h.buffers += buffers
 	all.buffers += buffers
 }
@@ -98,6 +100,7 @@ func (all *Holdings[S]) AddConn(h *Holder[S], encoded, buffers int64) {
 // Add ends the measurement of a session.
 func (all *Holdings[S]) Add(h Holder[S]) {
 	all.visited++
+	all.unpaged += h.added
 	if h.unpaged() > 0 || h.releasable() > HarmlessBytes {
 		all.holders = append(all.holders, h)
 	}
@@ -108,13 +111,34 @@ func (all *Holdings[S]) Pause() time.Duration { return time.Duration(all.visited
 
 // level returns the size from which a holder pays. It is as far below the largest one as the
 // allowance is below the sum, since a shared message is freed only when all its holders drop it.
-func (all *Holdings[S]) level(size func(Holder[S]) int64, sum, allowance int64) int64 {
+func level(largest, sum, allowance int64) int64 {
 	if sum <= allowance {
 		return math.MaxInt64
 	}
-	var largest int64
-	for _, h := range all.holders {
-		largest = max(largest, size(h))
-	}
 	return int64(float64(largest) * float64(allowance) / float64(sum))
+}
+
+// mostReleasable returns the largest Holder.releasable.
+func (all *Holdings[S]) mostReleasable() (largest int64) {
+	for _, h := range all.holders {
+		largest = max(largest, h.releasable())
+	}
+	return largest
+}
+
+// levelsOfTenants returns the level of Holder.unpaged for each tenant. The tenants that hold the
+// most pay, so that many short queues of one tenant cannot push out a long queue of another.
+func (all *Holdings[S]) levelsOfTenants(allowance int64) map[string]int64 {
+	sums, levels := make(map[string]int64), make(map[string]int64)
+	var largestSum int64
+	for _, h := range all.holders {
+		sums[h.Tenant] += h.added
+		largestSum = max(largestSum, sums[h.Tenant])
+		levels[h.Tenant] = max(levels[h.Tenant], h.unpaged())
+	}
+	allowedSum := level(largestSum, all.unpaged, allowance)
+	for tenant, largest := range levels {
+		levels[tenant] = level(largest, sums[tenant], allowedSum)
+	}
+	return levels
 }

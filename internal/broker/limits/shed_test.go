@@ -58,3 +58,22 @@ func TestOnlyASilentClientIsDisconnectedAfterTheGrace(t *testing.T) {
 	require.Equal(t, []string{"silent"}, after(grace, inReserve))
 	require.Equal(t, []string{"silent", "slow"}, after(2*grace, ShedMemory{Limit: limit, IsOver: true}))
 }
+
+// Each queue of the larger tenant is shorter than the only one of the other.
+func TestTenantThatHoldsTheMostPays(t *testing.T) {
+	var sh Shedder[string]
+	var all Holdings[string]
+	all.addAll(Holder[string]{Session: "other", Tenant: "a"}, megabytes(3))
+	shared := megabytes(1)
+	for range 20 {
+		all.addAll(Holder[string]{Session: "fleet", Tenant: "b"}, shared)
+	}
+	for range 4 {
+		all.addAll(Holder[string]{Session: "forgotten", Tenant: "c"}, megabytes(2))
+	}
+	cuts := sh.Decide(&all, ShedMemory{Limit: limit}, time.Now()).Cuts
+	require.NotEmpty(t, cuts)
+	for _, cut := range cuts {
+		require.Equal(t, "forgotten", cut.Session)
+	}
+}
