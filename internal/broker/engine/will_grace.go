@@ -50,8 +50,8 @@ func (w *Will) hadGrace() bool {
 }
 
 // isOvertakenInGrace reports whether a topic has got a retained message since the grace period
-// started. A device that has returned under another ClientID may have retained "online" there, which
-// would have replaced a will that was on time.
+// started. A device that has returned under another ClientID may have retained "online" there,
+// which would have replaced a will that was on time.
 func (w *Will) isOvertakenInGrace(topic string) bool {
 	w.mu.Lock()
 	ends := w.graceEnds

@@ -174,8 +174,8 @@ func (l *link) handle(ctx context.Context, h packets.FixedHeader, body []byte) e
 			return err
 		}
 		l.settle() // Config.Receive may wait for space that the answered messages take
-		// Only a message beyond the limit stops the reader, which also has to read the answers to the
-		// client's own messages.
+		// Only a message beyond the limit stops the reader, which also has to read the answers to
+		// the client's own messages.
 		if p.QoS > 0 && l.isFull() {
 			if err := l.c.awaitReceived(ctx); err != nil {
 				return err
